@@ -6,11 +6,12 @@ use std::{env, fs};
 
 const PROVIDER: &str = "src/server/provider.c";
 const AUDIT: &str = "src/server/audit.c";
+const CONSUMERS: &str = "src/server/consumers.c";
 const HEADER: &str = "src/server/library.h";
 const GALERA: &str = "/usr/lib/galera/libgalera_smm.so";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    for source in [PROVIDER, AUDIT, HEADER] {
+    for source in [PROVIDER, AUDIT, CONSUMERS, HEADER] {
         println!("cargo::rerun-if-changed={source}");
     }
     let out = env::var("OUT_DIR")?;
@@ -21,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     // The stub makes the library depend on Galera, which need not be installed here.
     compile(&["-xc", "/dev/null", &format!("-Wl,-soname,{GALERA}"), "-o", &stub])?;
-    compile(&[PROVIDER, AUDIT, "-Wl,--no-as-needed,-z,now", &stub, "-o", &library])
+    compile(&[PROVIDER, AUDIT, CONSUMERS, "-Wl,--no-as-needed,-z,now", &stub, "-o", &library])
 }
 
 /// Links no C library: the server brings its own. The target's linker is a C compiler.

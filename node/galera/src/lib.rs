@@ -19,15 +19,17 @@
 //! | [`schema`] | databases and users |
 //! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
 //! | `import` | fills a database from a running server |
+//! | `binlog` | reads the files of the binary log |
 //! | `streams` | the binary log for replicas and other consumers |
 //! | [`manager`] | the task that owns the state |
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |
 //!
-//! Imports point one way: `manager` → `import` → `backup` → `compare`, `unreplicated` → `schema`, `examine`, `member` → `server`.
+//! Imports point one way: `manager` → `import` → `backup` → `compare`, `unreplicated` → `binlog`, `schema`, `examine`, `member` → `server`.
 
 pub mod admin;
 mod backup;
+mod binlog;
 pub mod compare;
 pub mod decide;
 mod error;

@@ -15,6 +15,8 @@ use super::member::{Cluster, Shape, Spec};
 use super::plain::Plain;
 
 const TABLE: &str = "CREATE TABLE shop.t (id INT PRIMARY KEY)";
+const REPORT: &str = "CREATE TABLE shop.report (id INT AUTO_INCREMENT PRIMARY KEY)";
+const BY_GTID: &str = "MASTER_USE_GTID = slave_pos";
 const SPEC: Spec = Spec { init_sql: TABLE, users: &["app", "cdc"], ..OLD };
 const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
@@ -36,14 +38,7 @@ async fn a_replica_continues_on_any_member_or_gets_an_error() {
     cluster.limit_users(&[("cdc", false, true)]).await;
     // The replica does not have this event, and its member is lost later.
     cluster.rows(1, "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 DAY DO DO 1").await;
-    let (mut replica, start) =
-        (outside.connect().await, cluster.rows(1, "SELECT @@gtid_binlog_pos").await.concat());
-    let setup = format!(
-        "CREATE DATABASE shop; {TABLE}; SET GLOBAL server_id = 9; SET GLOBAL replicate_wild_do_table = 'shop.%'; \
-         SET GLOBAL gtid_slave_pos = '{start}'"
-    );
-    replica.query_drop(setup).await.unwrap();
-    let (mut rows, by_gtid) = (0, "MASTER_USE_GTID = slave_pos");
+    let (mut replica, mut rows) = (empty_replica(&outside, &cluster).await, 0);
     for step in 0..9 {
         if step == 2 {
             // An IST leaves out failed statements, which the others have counted.
@@ -54,7 +49,7 @@ async fn a_replica_continues_on_any_member_or_gets_an_error() {
             cluster.settle().await;
         }
         insert(&cluster, random.usize(..3), &mut rows).await;
-        assert_eq!(follow(&mut replica, &cluster, step % 3, by_gtid, rows).await, Ok(()));
+        assert_eq!(follow(&mut replica, &cluster, step % 3, BY_GTID, rows).await, Ok(()));
     }
 
     // After a full copy, the member has no log of the rows that the replica lacks.
@@ -69,15 +64,44 @@ async fn a_replica_continues_on_any_member_or_gets_an_error() {
     cluster.start(1);
     cluster.settle().await;
     insert(&cluster, 1, &mut rows).await;
-    assert_eq!(follow(&mut replica, &cluster, 1, by_gtid, rows).await, Err(1236));
+    assert_eq!(follow(&mut replica, &cluster, 1, BY_GTID, rows).await, Err(1236));
     for member in [2, 1] {
-        assert_eq!(follow(&mut replica, &cluster, member, by_gtid, rows).await, Ok(()));
+        assert_eq!(follow(&mut replica, &cluster, member, BY_GTID, rows).await, Ok(()));
         insert(&cluster, member, &mut rows).await;
     }
     let logs: Vec<(String, u64)> =
         cluster.connect_as_manager(0).await.query("SHOW BINARY LOGS").await.unwrap();
     let by_file = format!("MASTER_USE_GTID = no, MASTER_LOG_FILE = '{}', MASTER_LOG_POS = 4", logs[0].0);
     assert_eq!(follow(&mut replica, &cluster, 2, &by_file, rows).await, Err(1236));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_one_member_has_logged_never_reaches_a_replica_late() {
+    let (mut random, outside) = (random(), Plain::start());
+    let mut cluster = Cluster::new(Shape { members: 3, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    cluster.config = Privileges::REPLICATION_CONFIG;
+    cluster.start_all().await;
+    cluster.limit_users(&[("cdc", false, true)]).await;
+    let mut replica = empty_replica(&outside, &cluster).await;
+    cluster.rows(0, REPORT).await;
+
+    let mut rows = 0;
+    for _ in 0..60 {
+        for _ in 0..random.usize(..4) {
+            let member = random.usize(..3);
+            match random.u8(..4) {
+                0 => fail_to_replace(&cluster, member, random.bool()).await,
+                1 => _ = cluster.rows(member, "FLUSH LOCAL BINARY LOGS").await,
+                _ => _ = cluster.rows(member, "INSERT INTO shop.report VALUES ()").await,
+            }
+        }
+        insert(&cluster, random.usize(..3), &mut rows).await;
+
+        let member = random.usize(..3);
+        assert_eq!(follow(&mut replica, &cluster, member, BY_GTID, rows).await, Ok(()));
+        let report = "SELECT id FROM shop.report ORDER BY id";
+        assert_eq!(replica.query::<String, _>(report).await.unwrap(), cluster.rows(member, report).await);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,12 +121,16 @@ async fn debezium_continues_on_another_member() {
         .arg(folder.join("Consumer.java"))
         .current_dir(cluster.folder());
     let (mut consumer, mut rows) = (Process::logged(java, cluster.folder().join("debezium.log")), 0);
-    for member in [0, 1, 0] {
+    cluster.rows(0, REPORT).await;
+    for member in [0, 1, 0, 1] {
         insert(&cluster, 0, &mut rows).await;
         cluster.rows(member, "FLUSH LOCAL BINARY LOGS").await;
         consumer.command.env("MEMBER", cluster.addresses[member].to_string());
         consumer.start();
-        for _ in 0..3 {
+        for round in 0..3 {
+            if round > 0 {
+                fail_to_replace(&cluster, round - 1, false).await;
+            }
             insert(&cluster, 1, &mut rows).await;
             let look = async || {
                 assert!(consumer.runs(), "{}", consumer.output());
@@ -125,6 +153,28 @@ async fn debezium_continues_on_another_member() {
     assert_eq!(consumer.output().matches("r row 0\n").count(), 1, "only the first start reads the table");
 }
 
+async fn empty_replica(server: &Plain, cluster: &Cluster) -> Conn {
+    let start = cluster.rows(1, "SELECT @@gtid_binlog_pos").await.concat();
+    let setup = format!(
+        "CREATE DATABASE shop; {TABLE}; SET GLOBAL server_id = 9; SET GLOBAL replicate_wild_do_table = 'shop.%'; \
+         SET GLOBAL gtid_slave_pos = '{start}'"
+    );
+    let mut replica = server.connect().await;
+    replica.query_drop(setup).await.unwrap();
+    replica
+}
+
+/// This member logs a `DROP TABLE` that the others do not have. Then the table is created again.
+async fn fail_to_replace(cluster: &Cluster, member: usize, after_a_row: bool) {
+    let key = if after_a_row { "id" } else { "missing" };
+    let replace = format!(
+        "CREATE OR REPLACE TABLE shop.report (PRIMARY KEY ({key})) SELECT 1 AS id UNION ALL SELECT 1"
+    );
+    cluster.rows(member, "SELECT COUNT(*) FROM shop.report").await;
+    cluster.connect_as_manager(member).await.query_drop(replace).await.unwrap_err();
+    cluster.rows(member, REPORT).await;
+}
+
 async fn insert(cluster: &Cluster, member: usize, rows: &mut u32) {
     for id in *rows..*rows + 5 {
         cluster.rows(member, &format!("INSERT INTO shop.t VALUES ({id})")).await;
@@ -140,7 +190,6 @@ async fn follow(
     from: &str,
     rows: u32,
 ) -> Result<(), u16> {
-    cluster.rows(member, "SELECT COUNT(*) FROM shop.t").await;
     let (host, password) = (cluster.addresses[member], SPEC.password);
     let change = format!(
         "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_USER = 'cdc', MASTER_PASSWORD = '{password}', {from}; START SLAVE"

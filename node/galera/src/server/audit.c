@@ -3,6 +3,7 @@
 // 1. `SET` and `SET STATEMENT` of a variable that changes the result of DDL: see unreplicated/ddl/settings.rs.
 // 2. `ALTER` that is not replicated, and the `DROP` in `CREATE OR REPLACE TABLE … SELECT`: see unreplicated/ddl/local.rs.
 // 3. `DELETE HISTORY`, whose rows other members may not find: see unreplicated/ddl/history.rs.
+// 4. The position from which a consumer wants to read the binary log: see consumers.c.
 //
 // It also gives an error to two things that a member cannot do: `wsrep_OSU_method = RSU`, and XA from an import's source.
 //
@@ -38,7 +39,6 @@ int thd_key_create(int *), thd_setspecific(Session *, int, void *);
 void *thd_getspecific(Session *, int);
 bool wsrep_on(Session *);
 int strncasecmp(const char *, const char *, size_t);
-size_t strlen(const char *);
 
 // The names in settings.rs. Other `SET` statements cost no question.
 static const char *const SETTINGS[] = {
@@ -245,6 +245,11 @@ static void table_used(Session *session, int command, const TableEvent *event) {
     if (deletes) check_delete(session, event);
 }
 
+static void command_succeeded(Session *session, int command) {
+    end_enclosing(session);
+    if (command == SET_OPTION && contains(thd_query_string(session), "slave_connect_state")) place_consumer(session);
+}
+
 static void notify(Session *session, unsigned class, const void *event) {
     if (!session) return;
     int command = thd_sql_command(session);
@@ -259,7 +264,7 @@ static void notify(Session *session, unsigned class, const void *event) {
     if (is_raised && general->error == TRUNCATED_VALUE) refuse_other_method(general);
     if (general->kind == STATEMENT_LOGGED) statement_logged(session, command);
     if (general->kind == STATEMENT_ENDED) statement_ended(session, command, general->error);
-    if (general->kind == COMMAND_SUCCEEDED) end_enclosing(session);
+    if (general->kind == COMMAND_SUCCEEDED) command_succeeded(session, command);
 }
 
 static int init(void *plugin) {

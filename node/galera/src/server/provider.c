@@ -44,7 +44,6 @@ typedef struct {
 
 typedef struct { uint32_t year, month, day, hour, minute, second; uint64_t unused[2]; } LocalTime;
 
-unsigned long thd_get_thread_id(Session *);
 int thd_kill_level(Session *);
 char *thd_priv_user(Session *, size_t *);
 uint64_t thd_start_utime(Session *);
@@ -95,7 +94,6 @@ int access(const char *, int), open(const char *, int, ...), fsync(int), close(i
 int socket(int, int, int), connect(int, const Address *, unsigned), poll(Poll *, size_t, int), usleep(unsigned);
 long read(int, void *, size_t), write(int, const void *, size_t), pwrite(int, const void *, size_t, long);
 int pthread_mutex_lock(Mutex *), pthread_mutex_unlock(Mutex *);
-int snprintf(char *, size_t, const char *, ...);
 void *dlsym(void *, const char *);
 int dladdr1(const void *, void *, const Symbol **, int);
 char *getenv(const char *);

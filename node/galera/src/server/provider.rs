@@ -1,4 +1,4 @@
-//! Installs the library that is compiled from `provider.c` and `audit.c`. A server that cannot load it, or that does not behave as
+//! Installs the library that is compiled from the C files of this folder. A server that cannot load it, or that does not behave as
 //! the library expects, uses plain Galera.
 
 use std::os::unix::fs::symlink;

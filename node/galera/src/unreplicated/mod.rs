@@ -1,5 +1,6 @@
 //! State that Galera does not keep equal on all members. The members ask each other for it.
 
+mod consumers;
 pub(crate) mod ddl;
 pub(crate) mod events;
 pub(crate) mod gap;

@@ -7,7 +7,7 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::events;
+use crate::binlog;
 use crate::server::config::UNLOGGED_DATABASE;
 use crate::volume::Volume;
 
@@ -113,7 +113,7 @@ pub(crate) fn before_start(data: &Path, seqno: Option<u64>) -> io::Result<Option
     if let (Some(seqno), Some(span), Some(stem)) = (seqno, read_span(data), existing(data)?) {
         let mut newest_first = files(data, span)?.into_iter().rev();
         let last =
-            newest_first.find_map(|(file, _)| events::last_seqno(&data.join(stem.name(file))).transpose());
+            newest_first.find_map(|(file, _)| binlog::last_seqno(&data.join(stem.name(file))).transpose());
         // The log must have nothing that the data lacks.
         if last.is_none_or(|last| last.is_ok_and(|last| last <= seqno)) {
             return Ok(Some(span));

@@ -5,7 +5,6 @@
 
 mod chain;
 mod confirm;
-mod events;
 pub(crate) mod logs;
 mod point;
 mod replay;

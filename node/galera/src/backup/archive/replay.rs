@@ -20,12 +20,12 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use super::events::{self, MAGIC};
 use super::point::Point;
 use super::store::{Store, whole_second};
 use super::{PART, logs};
 use crate::backup::failed;
 use crate::backup::program::Program;
+use crate::binlog::{self, MAGIC};
 use crate::server::config::PERMISSIVE;
 use crate::server::sql::{Sql, SqlError};
 use crate::server::{self, CONFIG, Children};
@@ -121,7 +121,7 @@ impl Replay<'_> {
         log.flush().await.map_err(write_error)?;
         tracing::info!(until = %end.at, "replaying transactions");
         let path = self.volume.data().join(LOG);
-        let views = tokio::task::spawn_blocking(move || events::views(&path)).await;
+        let views = tokio::task::spawn_blocking(move || binlog::views(&path)).await;
         let views = views.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
 
         let (socket, mut command) = (self.run.join("replay.sock"), Command::new(server::PROGRAM));

@@ -6,9 +6,9 @@ use std::path::Path;
 use jiff::Timestamp;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWrite, BufReader};
 
-use super::events::{Event, Events, FIRST_OFFSET};
 use super::logs;
 use super::point::Point;
+use crate::binlog::{Event, Events, FIRST_OFFSET};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogPosition {
@@ -105,7 +105,7 @@ impl Scanner {
                 self.discard_piece();
                 self.series = series;
             }
-            (Event::Begin { is_single }, None) => {
+            (Event::Begin { is_single, .. }, None) => {
                 self.open = Some(Transaction { is_single, ..Transaction::default() });
             }
             (Event::Table { is_points }, Some(open)) => open.is_points = is_points,

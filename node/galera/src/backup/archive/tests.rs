@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use quartet_test_support::random;
 use serde_json::json;
 
-use super::events::{FORMAT, GTID, MAGIC, POINTS, TABLE_MAP, UPDATE_ROWS, XID};
 use super::*;
+use crate::binlog::{FORMAT, GTID, MAGIC, POINTS, TABLE_MAP, UPDATE_ROWS, XID};
 
 fn event(kind: u8, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len() + 23).unwrap().to_le_bytes();

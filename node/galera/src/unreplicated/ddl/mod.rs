@@ -15,6 +15,7 @@
 //! | `Dropped` | the origin, after a failure has cost a table | drops it on the others: [`local`] |
 //! | `Encloses` | a session's member, before `SET STATEMENT` | says whether it can run DDL inside: [`settings`] |
 //! | `History` | the origin, before `DELETE HISTORY` | refuses it if the others cannot apply it: [`history`] |
+//! | `Follow` | any member, before a consumer reads its log | skips earlier DDL that only this member has logged: [`super::consumers`] |
 //!
 //! Each question has its own connection. It consists of a byte for its kind, a byte for the number of its parts, Galera's
 //! position, and the parts. Each part and the answer follow their length. Numbers have 8 bytes, the lowest first.
@@ -61,6 +62,7 @@ pub(crate) enum Question {
     Dropped(Table),
     Encloses { text: Vec<u8> },
     History { client: Client, text: Vec<u8>, table: Table },
+    Follow { position: String },
 }
 
 /// The session that a question is about.
@@ -132,6 +134,7 @@ impl Question {
                 text: text.clone(),
                 table: parse_table(database, name)?,
             }),
+            (10, [position]) => Ok(Self::Follow { position: String::from_utf8_lossy(position).into() }),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
@@ -215,6 +218,19 @@ impl Unreplicated {
             Question::History { client, text, table } => {
                 Some(encode_refusal(self.refuse_deletion(client, &text, &table).await.as_deref()))
             }
+            Question::Follow { position } => match self.place_consumer(&position).await {
+                Ok(Some(placed)) => {
+                    Some(format!("SET @slave_connect_state = _binary'{placed}'").into_bytes())
+                }
+                Ok(None) => Some(Vec::new()),
+                Err(error) => {
+                    tracing::warn!(
+                        error = chain(&*error),
+                        "cannot find a consumer's place in the binary log"
+                    );
+                    None
+                }
+            },
             Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
             Question::Failed { id, history, events, error } => {
                 let is_recorded = self.note_failure(id, history, &events, error).await;

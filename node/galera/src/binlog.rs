@@ -1,4 +1,4 @@
-//! Reads the events of a binary log, as far as the archive needs them. See "Replication Protocol" in MariaDB's manual.
+//! Reads the events of a binary log, as far as the manager needs them. See "Replication Protocol" in MariaDB's manual.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -9,29 +9,37 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::schema::repeatable::is_repeatable;
 
-pub(super) const MAGIC: &[u8] = b"\xfebin";
-pub(super) const FIRST_OFFSET: u64 = MAGIC.len() as u64;
+pub(crate) const MAGIC: &[u8] = b"\xfebin";
+pub(crate) const FIRST_OFFSET: u64 = MAGIC.len() as u64;
 const HEADER_BYTES: usize = 19;
 const CHECKSUM_BYTES: usize = 4;
 /// At most this many bytes of a body are kept in memory.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-pub(super) const QUERY: u8 = 2;
-pub(super) const FORMAT: u8 = 15;
-pub(super) const XID: u8 = 16;
-pub(super) const TABLE_MAP: u8 = 19;
-pub(super) const UPDATE_ROWS: u8 = 24;
+pub(crate) const QUERY: u8 = 2;
+pub(crate) const FORMAT: u8 = 15;
+pub(crate) const XID: u8 = 16;
+pub(crate) const TABLE_MAP: u8 = 19;
+pub(crate) const UPDATE_ROWS: u8 = 24;
 const INCIDENT: u8 = 26;
 const XA_PREPARE: u8 = 38;
-pub(super) const GTID: u8 = 162;
-pub(super) const POINTS: &[u8] = b"\x07quartet\0\x06points\0";
+pub(crate) const GTID: u8 = 162;
+pub(crate) const POINTS: &[u8] = b"\x07quartet\0\x06points\0";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Gtid {
+    pub(crate) domain: u32,
+    pub(crate) server: u32,
+    pub(crate) sequence: u64,
+}
 
 #[derive(Debug)]
-pub(super) enum Event {
+pub(crate) enum Event {
     /// The first event of a file, with the series of the server.
     Format(String),
     /// Begins a transaction, or a single statement.
     Begin {
+        gtid: Gtid,
         is_single: bool,
     },
     Statement,
@@ -49,17 +57,17 @@ pub(super) enum Event {
     Other,
 }
 
-pub(super) struct Events {
+pub(crate) struct Events {
     file: BufReader<File>,
     body: Vec<u8>,
     /// The offset of the next event.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The file's length when it was opened.
-    pub(super) length: u64,
+    pub(crate) length: u64,
 }
 
 impl Events {
-    pub(super) fn open(path: &Path, offset: u64) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, offset: u64) -> io::Result<Self> {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset))?;
         let length = file.metadata()?.len();
@@ -67,7 +75,7 @@ impl Events {
     }
 
     /// None if no complete event follows. Must not be called after that.
-    pub(super) fn read(&mut self) -> io::Result<Option<Event>> {
+    pub(crate) fn read(&mut self) -> io::Result<Option<Event>> {
         let (mut header, mut checksum) = ([0; HEADER_BYTES], [0; CHECKSUM_BYTES]);
         if self.offset + HEADER_BYTES as u64 > self.length {
             return Ok(None);
@@ -92,17 +100,22 @@ impl Events {
         self.file.read_exact(&mut checksum)?;
         self.offset = end;
         let is_intact = digest.finalize() == u64::from(u32::from_le_bytes(checksum));
-        Ok(Some(parse(kind, &self.body).filter(|_| is_intact).unwrap_or(Event::Damage)))
+        let server = u32::from_le_bytes([header[5], header[6], header[7], header[8]]);
+        Ok(Some(parse(kind, server, &self.body).filter(|_| is_intact).unwrap_or(Event::Damage)))
     }
 }
 
-fn parse(kind: u8, body: &[u8]) -> Option<Event> {
+fn parse(kind: u8, server: u32, body: &[u8]) -> Option<Event> {
     Some(match kind {
         FORMAT => {
             let version = String::from_utf8_lossy(body.get(2..)?);
             Event::Format(version.split('.').take(2).collect::<Vec<_>>().join("."))
         }
-        GTID => Event::Begin { is_single: body.get(12)? & 1 == 1 },
+        GTID => {
+            let sequence = u64::from_le_bytes(*body.first_chunk()?);
+            let domain = u32::from_le_bytes(*body.get(8..)?.first_chunk()?);
+            Event::Begin { gtid: Gtid { domain, server, sequence }, is_single: body.get(12)? & 1 == 1 }
+        }
         QUERY => {
             let (database, variables) = (*body.get(8)?, u16::from_le_bytes(*body.get(11..)?.first_chunk()?));
             match body.get(14 + usize::from(variables) + usize::from(database)..) {
@@ -125,12 +138,12 @@ fn parse(kind: u8, body: &[u8]) -> Option<Event> {
 }
 
 /// The statements that may define a view, each from the end of the transaction before it.
-pub(super) fn views(path: &Path) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn views(path: &Path) -> io::Result<Vec<Range<u64>>> {
     let mut events = Events::open(path, FIRST_OFFSET)?;
     let (mut found, mut last_end, mut is_single) = (Vec::new(), FIRST_OFFSET, false);
     while let Some(event) = events.read()? {
         match event {
-            Event::Begin { is_single: single } => is_single = single,
+            Event::Begin { is_single: single, .. } => is_single = single,
             Event::End(_) => last_end = events.offset,
             Event::Statement | Event::Unrepeatable if is_single => {
                 if events.body.windows(4).any(|word| word.eq_ignore_ascii_case(b"VIEW")) {
@@ -144,7 +157,7 @@ pub(super) fn views(path: &Path) -> io::Result<Vec<Range<u64>>> {
     Ok(found)
 }
 
-pub(super) fn last_seqno(path: &Path) -> io::Result<Option<u64>> {
+pub(crate) fn last_seqno(path: &Path) -> io::Result<Option<u64>> {
     let (mut events, mut last) = (Events::open(path, FIRST_OFFSET)?, None);
     while let Some(event) = events.read()? {
         if let Event::End(Some(seqno)) = event {
