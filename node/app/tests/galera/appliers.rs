@@ -29,6 +29,8 @@ const WRITES: [&str; 9] = [
 ];
 /// A changed row, a duplicate, a deadlock and a missing parent.
 const CONFLICTS: [u16; 4] = [1020, 1062, 1213, 1452];
+/// Galera can abort an `ALTER` before it is sent, if other DDL changes the table (MDEV-32938).
+const INTERRUPTED: u16 = 1317;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn appliers_share_syncs_and_keep_the_order_of_dependent_writes() {
@@ -76,6 +78,8 @@ async fn run(cluster: &Cluster, statements: Vec<String>) {
     for statement in statements {
         match client.query_drop(&statement).await {
             Err(mysql_async::Error::Server(error)) if CONFLICTS.contains(&error.code) => {}
+            Err(mysql_async::Error::Server(error))
+                if error.code == INTERRUPTED && statement.starts_with("ALTER") => {}
             done => done.expect(&statement),
         }
     }

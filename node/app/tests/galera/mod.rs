@@ -29,6 +29,7 @@ mod upgrade;
 mod votes;
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -161,10 +162,12 @@ impl Life {
                 load.step().await;
             }
         };
+        // After a pause of this length, the member rightly counts as a donor.
+        let long_pause = Instant::now() + Duration::from_secs(15);
         let watching = until("the backup ends", async || {
             let state = cluster.report(last).await?.state;
             assert!(
-                ![MemberState::Donor, MemberState::Joining].contains(&state),
+                ![MemberState::Donor, MemberState::Joining].contains(&state) || Instant::now() > long_pause,
                 "the pause shows as {state:?}"
             );
             done.get().then_some(())

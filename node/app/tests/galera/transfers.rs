@@ -202,7 +202,14 @@ impl Galera {
                 // The member refuses it if something has changed.
                 let _ = ManagerClient::new(self.cluster.admin(ordinal.into())).bootstrap(&grant).await;
             }
-            reports.iter().all(|report| report.state == MemberState::Synced).then_some(())
+
+            // After a pause, a member needs seconds to notice that the others have removed it.
+            let sizes: BTreeSet<_> = reports
+                .iter()
+                .map(|report| report.server.as_ref().map(|server| server.cluster_size))
+                .collect();
+            (sizes.len() == 1 && reports.iter().all(|report| report.state == MemberState::Synced))
+                .then_some(())
         };
         within(RECOVERY_TIMEOUT, are_synced).await.expect("the members do not become Synced");
     }
