@@ -115,7 +115,7 @@ impl Checks<'_> {
                 (cargo, "run --bin quartet-operator -- crds --out crds --chart charts/quartet --check")
             }
             "licences" => {
-                (Command::new(tools::path(paths, "cargo-deny")), "--offline check licenses bans sources")
+                (Command::new(tools::path(paths, "cargo-deny")), "--locked check licenses bans sources")
             }
             "chart" => {
                 tools::ensure(paths, progress, tools::Need::Only("helm")).await?;
