@@ -31,8 +31,8 @@ mod votes;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
 use quartet_backup::{Reader, Restore, Target, Writer};
 use quartet_client::backup::{self, LATEST};
 use quartet_client::galera::{MemberState, Position};
@@ -162,16 +162,7 @@ impl Life {
                 load.step().await;
             }
         };
-        // After a pause of this length, the member rightly counts as a donor.
-        let long_pause = Instant::now() + Duration::from_secs(15);
-        let watching = until("the backup ends", async || {
-            let state = cluster.report(last).await?.state;
-            assert!(
-                ![MemberState::Donor, MemberState::Joining].contains(&state) || Instant::now() > long_pause,
-                "the pause shows as {state:?}"
-            );
-            done.get().then_some(())
-        });
+        let watching = check_that_short_pause_is_hidden(&cluster, last, || done.get());
         let (name, (), ()) = tokio::join!(backing_up, writing, watching);
         client.query_drop("COMMIT").await.expect("the backup has closed a connection");
         load.step().await;
@@ -341,4 +332,31 @@ impl Load {
         let tables = small_tables(&mut self.connection).await;
         self.history.insert(seqno, tables);
     }
+}
+
+/// A member counts as a donor only after a backup has paused its server for 15 s.
+async fn check_that_short_pause_is_hidden(cluster: &Cluster, member: usize, has_ended: impl Fn() -> bool) {
+    // The member counts from a line of the server's log, which can come before the status changes.
+    const SHORT_PAUSE: Duration = Duration::from_secs(14);
+    const IF_SYNCED: &str =
+        "SHOW STATUS WHERE Variable_name = 'wsrep_local_state_comment' AND Value = 'Synced'";
+
+    let (mut before_pause, mut has_paused) = (Instant::now(), false);
+    let mut server = cluster.connect(member, "app", OLD.password).await.unwrap();
+    until("the backup ends", async || {
+        if !has_paused {
+            let asked = Instant::now();
+            if server.query_first::<Row, _>(IF_SYNCED).await.unwrap().is_some() {
+                before_pause = asked;
+            } else {
+                has_paused = true;
+            }
+        }
+
+        let state = cluster.report(member).await?.state;
+        let is_hidden = ![MemberState::Donor, MemberState::Joining].contains(&state);
+        assert!(is_hidden || before_pause.elapsed() > SHORT_PAUSE, "a short pause shows as {state:?}");
+        has_ended().then_some(())
+    })
+    .await;
 }
