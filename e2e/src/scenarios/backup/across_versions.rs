@@ -47,6 +47,8 @@ impl<S: Saved> Taken<S> {
         let spec = with(&spec::<S>(1, MEBIBYTES), "backup", json!({"s3": s3}));
         bucket.publish(stage).await?;
         let cluster = Subject::<S::Kind>::create_within(stage, name, spec, BACKUP_DEADLINE).await?;
+        // The first backup starts by itself, and Galera's only member refuses DDL while it is paused.
+        steps::backed_up(&cluster, None, BACKUP_DEADLINE).await?;
 
         let mut saved = S::default();
         saved.write(&cluster, MEBIBYTES).await?;
