@@ -29,6 +29,7 @@ mod crossed;
 mod grammar;
 mod migrations;
 mod pool;
+mod prepared;
 mod request;
 mod round_trips;
 mod servers;

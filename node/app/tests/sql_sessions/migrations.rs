@@ -16,15 +16,12 @@ const PERCENT: usize = 25;
 /// `#` is the table, and `@` a number that is used only once.
 const CHANGES: [&str; 6] = [
     "ALTER TABLE # ADD added@ int DEFAULT @",
-    REPLACE_V,
+    "ALTER TABLE # RENAME v TO v@; ALTER TABLE # ADD v int DEFAULT 4",
     "ALTER TABLE # RENAME u TO u@; ALTER TABLE # ADD u int DEFAULT 2",
     "ALTER TABLE # RENAME s TO s@; ALTER TABLE # ADD s text DEFAULT 'b'",
     "ALTER TABLE # DROP f, ADD f float8",
     "ALTER TABLE # ALTER v SET DEFAULT 6",
 ];
-const REPLACE_V: &str = "ALTER TABLE # RENAME v TO v@; ALTER TABLE # ADD v int DEFAULT 4";
-const V_IS_DOMAIN: &str = "SELECT FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
-                           WHERE attrelid = to_regclass('#') AND attname = 'v' AND typtype = 'd'";
 const WAITS: &str =
     "SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usename = 'app'";
 
@@ -62,13 +59,7 @@ impl Migrations {
 
         self.count += 1;
         self.routers.swap(0, 1);
-        let change = self.random.choice(CHANGES)?;
-        // A domain and its base type look the same to clients, so only PostgreSQL would reject their prepared statements.
-        if change == REPLACE_V && !self.oracle.rows(&V_IS_DOMAIN.replace('#', table)).is_empty() {
-            return None;
-        }
-
-        let change = change.replace('@', &self.count.to_string());
+        let change = self.random.choice(CHANGES)?.replace('@', &self.count.to_string());
         // The session itself may have locked the table.
         let sql = format!("BEGIN; LOCK # NOWAIT; {change}").replace('#', table);
         if self.oracle.try_rows(&sql).is_ok() && self.routers[0].try_rows(&sql).is_ok() {

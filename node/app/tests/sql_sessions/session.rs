@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::client::{Client, Login, Reply, Report, Type};
 use crate::compare::{self, Outcome};
 use crate::migrations::Migrations;
+use crate::prepared::Descriptions;
 use crate::request::{Effect, Request, Statement};
 use crate::servers::{Oracle, Product};
 use crate::tables;
@@ -69,6 +70,7 @@ pub(crate) struct Bench {
     pub(crate) flush_timeout: Duration,
     /// If set, some requests wait behind a migration.
     pub(crate) migrations: Option<Migrations>,
+    descriptions: Descriptions,
 }
 
 impl Bench {
@@ -93,6 +95,7 @@ impl Bench {
             idle: None,
             flush_timeout: crate::client::WAIT_TIMEOUT,
             migrations: None,
+            descriptions: Descriptions::default(),
         }
     }
 
@@ -164,6 +167,7 @@ impl Bench {
         if let Some(sql) = &migration {
             let _ = writeln!(run.script, "-- in another session, until the next request waits: {sql}");
         }
+        let has_migrations = self.migrations.is_some();
         let mut migrations = self.migrations.as_mut().filter(|_| migration.is_some());
 
         let _ = write!(run.script, "{request}");
@@ -179,9 +183,14 @@ impl Bench {
             ours[last].error().filter(|error| is_refusal(error) || rejects_null_key(last_statement, error));
         let substitute = refusal.map(|_| compare::failing_at_refusal(request, &replies));
         let for_oracle = substitute.as_ref().unwrap_or(request);
-        let expected = match migrations {
+        let send = |oracle: &mut Client| match migrations {
             Some(open) => open.send_to_oracle(oracle, for_oracle, &mut self.oracle.servers),
             None => oracle.send(for_oracle),
+        };
+        let expected = if has_migrations {
+            self.descriptions.expected(oracle, for_oracle, &replies, send)
+        } else {
+            send(oracle)
         };
         let expected = self.oracle.named(expected);
         let theirs = compare::outcomes(request, &expected);
