@@ -70,7 +70,10 @@ impl Dialog {
                 eprintln!("[{:>4}s] {}", began.elapsed().as_secs(), terminal::lines(&progress));
                 shown = progress;
             }
-            ensure!(began.elapsed() < self.timeout, "timed out (--timeout); the request stays in effect");
+            ensure!(
+                began.elapsed() < self.timeout,
+                "timed out (--timeout); the request stays in effect. {shown}"
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -20,8 +20,12 @@ pub(crate) async fn backup(resource: &Resource, dialog: &Dialog) -> Result<()> {
     request(resource, BACKUP).await?;
 
     let check = async |now: &Resource| {
-        let waiting =
-            || Step::Continue(format!("Waiting for the backup to start. {}", now.explain("BackedUp")));
+        let waiting = || {
+            Step::Continue(format!(
+                "The backup starts as soon as it can. So far: {}",
+                now.explain("BackedUp")
+            ))
+        };
         // A later request of somebody else replaces ours.
         let request = now.metadata.annotations.as_ref().and_then(|all| all.get(BACKUP));
         Ok(request.and_then(|request| backup_step(&now.status.backup, request)).unwrap_or_else(waiting))

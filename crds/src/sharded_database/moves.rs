@@ -21,7 +21,7 @@ pub struct MovesSpec {
     /// The longest that clients wait for a switch, 1s to 5m. It must be longer than their transactions. Default: `5s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pause: Option<Duration>,
-    /// A move fails if clients' transactions or writes hold up one of its steps for this long, 1s to 168h. Default: `30m`.
+    /// A move or an import fails if one of its steps makes no progress for this long, 1s to 168h. Default: `30m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub give_up_after: Option<Duration>,
     /// If true, the data moves even though the new shards refuse some functions, procedures or triggers.

@@ -360,7 +360,7 @@ spec:
                     description: If true, a change of `shards`, `version` or a filled table's rule moves the data to new pods and volumes.
                     type: boolean
                   giveUpAfter:
-                    description: 'A move fails if clients'' transactions or writes hold up one of its steps for this long, 1s to 168h. Default: `30m`.'
+                    description: 'A move or an import fails if one of its steps makes no progress for this long, 1s to 168h. Default: `30m`.'
                     maxLength: 24
                     nullable: true
                     pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$

@@ -254,9 +254,10 @@ impl Importer {
         copies: &mut u32,
     ) -> Result<Follower<'a>, Stop> {
         let Request { database, id, .. } = request;
-        let (mut source, uses_tls) = source::connect(&request.source, database)
-            .await
-            .map_err(|error| Stop::Interrupted(format!("Cannot connect to the source: {error}")))?;
+        let (mut source, uses_tls) = source::connect(&request.source, database).await.map_err(|error| {
+            let (host, port) = (&request.source.host, request.source.port);
+            Stop::Interrupted(format!("Cannot connect to the source at {host}, port {port}: {error}"))
+        })?;
         let total_bytes = self.check_source(&mut source, is_repeated).await?;
         let of_servers = self.compare_servers(&mut source, request).await?;
 

@@ -77,7 +77,9 @@ impl Point {
     pub fn check_sharding(&self, settings: &Settings) -> Result<(), Error> {
         let shards = self.shards.len();
         if usize::from(settings.shards) != shards {
-            return Err(Error::new(format!("spec.shards must be {shards}, as in the backup")));
+            return Err(Error::new(format!(
+                "spec.shards must be {shards} from the start, as in the backup. Create a new resource"
+            )));
         }
         if let Some(table) = self.sharding.iter().find(|table| !settings.tables.contains(table)) {
             return Err(Error::new(format!("spec.sharding must contain {}, as in the backup", json!(table))));

@@ -42,8 +42,8 @@ pub(in crate::import) fn of_objects(schema: &Schema<'_>) -> Vec<Difference> {
                     .to_owned()
             }
             Some(Definer::Replaced) | None => format!(
-                "Its code runs as {}, which has all privileges in this database, and none in others. CURRENT_USER() \
-                 returns that name.",
+                "Its code runs as the account \"{}\", which has all privileges in this database, and none in others. \
+                 CURRENT_USER() returns that name.",
                 Account::Owner(schema.database).definer()
             ),
         };

@@ -89,7 +89,7 @@ impl Source for Coordinator {
             .is_some_and(|version| *version != details.version)
         {
             return Err(Error::new(format!(
-                "spec.version must be \"{}\", as in the backup",
+                "spec.version must be \"{}\" from the start, as in the backup. Create a new resource",
                 details.version
             )));
         }

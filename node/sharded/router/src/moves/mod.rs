@@ -220,7 +220,7 @@ impl Mover {
                     tracing::info!(
                         generation = serving,
                         shards = settings.shards,
-                        "switching to the new shards"
+                        "routing to the new shards"
                     );
                     current = Generation::new(&self.options, serving, settings);
                     current.update(&seen);

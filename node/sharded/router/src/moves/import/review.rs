@@ -171,7 +171,7 @@ impl Import<'_> {
     pub(super) fn unaccepted(&self, differences: &[Difference]) -> Vec<String> {
         let pending = self.mover.import_accepted().pending(differences);
         let sentence = |Difference { name, message, .. }: &Difference| {
-            format!("{message} To go on, add \"{name}\" to spec.import.accept.")
+            format!("{message} To start the copy, add \"{name}\" to spec.import.accept.")
         };
         pending.into_iter().map(sentence).collect()
     }
