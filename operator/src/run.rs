@@ -186,6 +186,8 @@ async fn context(
         turns: Arc::default(),
         cache: Cache::default(),
         connections: Arc::default(),
+        #[cfg(test)]
+        fixed_time: None,
     })
 }
 

@@ -44,6 +44,9 @@ pub struct Context {
     pub turns: Arc<Turns>,
     pub cache: cache::Cache,
     pub connections: Arc<Connections>,
+    /// Replaces the clock in plans.
+    #[cfg(test)]
+    pub(crate) fixed_time: Option<jiff::Timestamp>,
 }
 
 impl Context {

@@ -217,9 +217,13 @@ async fn whole_plan<K: Kind>(
 }
 
 fn inputs(ctx: &Context) -> Inputs {
+    let now = Timestamp::now();
+    #[cfg(test)]
+    let now = ctx.fixed_time.unwrap_or(now);
+
     Inputs {
         settings: ctx.settings.clone(),
-        now: Timestamp::now(),
+        now,
         ids: [Uuid::new_v4(), Uuid::new_v4()],
         secret: format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple()),
     }

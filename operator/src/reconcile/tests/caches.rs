@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
 };
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
     api::DynamicObject,
@@ -117,11 +118,18 @@ async fn a_stale_cache_delays_changes_and_never_causes_others() {
                 let late = if random(4) == 0 { 0 } else { random(u64::MAX) };
                 namespace.watches.delay(late);
                 namespace.watches.deliver(&namespace);
+
+                // The same time for both, because the passwords of a GaleraCluster take their revision from it.
+                let fixed_time = Some(Timestamp::now());
                 let fork = namespace.api.fork();
-                let oracle =
-                    Context { members: namespace.ctx.members.clone(), ..fixture::context(fork.client()) };
+                let oracle = Context {
+                    members: namespace.ctx.members.clone(),
+                    fixed_time,
+                    ..fixture::context(fork.client())
+                };
                 (namespace.reconcile)(&oracle).await.ok();
-                (namespace.reconcile)(&namespace.ctx).await.ok();
+                (namespace.reconcile)(&Context { fixed_time, ..namespace.ctx.clone() }).await.ok();
+
                 let (expected, actual) = (changes(&fork), changes(&namespace.api));
                 if late != 0 && actual.is_empty() {
                     delayed += expected.len();
