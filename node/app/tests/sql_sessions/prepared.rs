@@ -69,11 +69,12 @@ fn undo_if_rejected(oracle: &mut Client, send: impl FnOnce(&mut Client) -> Vec<R
 
     oracle.rows("SAVEPOINT attempt");
     let replies = send(oracle);
-    if is_rejected(&replies) {
-        oracle.rows("ROLLBACK TO attempt");
-    }
-    if oracle.status == 'T' {
-        oracle.rows("RELEASE attempt");
+    let has_failed = oracle.status == 'E';
+    oracle.rows(if has_failed { "ROLLBACK TO attempt; RELEASE attempt" } else { "RELEASE attempt" });
+
+    // The error must also undo the settings and locks from before the savepoint.
+    if has_failed && !is_rejected(&replies) {
+        oracle.try_rows("SELECT 1 / 0").unwrap_err();
     }
     replies
 }
