@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use quartet_client::admin::MEMBERS;
-use quartet_client::galera::{Bootstrap, Drain, FullReport};
+use quartet_client::galera::{Bootstrap, Drain, FullReport, Report};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, routes, token};
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::manager::{Answer, Command, Published};
 use crate::peers::Peers;
+use crate::unreplicated::sequences::Repeating;
 
 #[derive(Debug)]
 struct Admin {
@@ -44,7 +45,11 @@ pub fn router(
 /// An older status is not returned, because the operator must not base decisions on it.
 const FRESH: Duration = Duration::from_secs(5);
 
-async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<FullReport>, Refusal> {
+async fn member(
+    State(admin): State<Arc<Admin>>,
+    sequences: Option<Extension<watch::Receiver<Repeating>>>,
+    headers: HeaderMap,
+) -> Result<Json<Report>, Refusal> {
     if let Some(members) = headers.get(MEMBERS).and_then(|members| members.to_str().ok()) {
         admin.peers.set_addresses(members);
     }
@@ -52,8 +57,12 @@ async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<J
     if published.at.elapsed() > FRESH {
         return Err(Refusal::unavailable("stale", "the status of the member is outdated"));
     }
+
     let differing_tables = published.findings.differing.clone();
-    Ok(Json(FullReport { member: published.member.clone(), differing_tables }))
+    let mut report = Report::default();
+    report.full = FullReport { member: published.member.clone(), differing_tables };
+    report.repeating_sequences = sequences.and_then(|sequences| sequences.borrow().clone());
+    Ok(Json(report))
 }
 
 async fn bootstrap(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<Value>, Refusal> {

@@ -104,8 +104,9 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         settings: consistency,
         published: published.clone(),
     };
-    let (comparing, repairing) =
-        (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run(library)));
+    let (found_sequences, sequences) = watch::channel(None::<Vec<String>>);
+    let comparing = tokio::spawn(comparison.run(findings));
+    let repairing = tokio::spawn(members.clone().run(library, found_sequences));
     let for_members = members
         .router()
         .merge(compare::router(&options, Arc::clone(&volume)))
@@ -129,7 +130,8 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     });
     let backups = backups.merge(importer.router());
     let importing = tokio::spawn(importer.run());
-    let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups);
+    let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups)
+        .layer(Extension(sequences));
     let service =
         service::router(published, proxies, security.clone()).layer(Extension(samples)).merge(for_members);
     let serving =

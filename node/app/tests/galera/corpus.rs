@@ -4,6 +4,8 @@
 //! MariaDB's own tests. `QUARTET_DDL_SCRIPTS` sets their number, and `QUARTET_SEED` chooses others.
 //! `QUARTET_DDL_ONLY` repeats the scripts whose name has one of its texts, which are separated by commas.
 
+mod sequences;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -49,8 +51,8 @@ const KNOWN: [&str; 22] = [
      ALTER TABLE t ADD s BIGINT UNSIGNED AS ROW START, ADD e BIGINT UNSIGNED AS ROW END, \
      ADD PERIOD FOR SYSTEM_TIME (s, e), ADD SYSTEM VERSIONING /* refused */; \
      CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW INSERT/*!INTO*/keyless VALUES (1) /* refused */",
-    "CREATE SEQUENCE s NOCACHE /* refused */; CREATE SEQUENCE s INCREMENT BY 0 NOCACHE; \
-     ALTER SEQUENCE s INCREMENT BY 2 /* refused */",
+    "CREATE SEQUENCE s START WITH 1 INCREMENT BY 50 NOCACHE; CREATE SEQUENCE IF NOT EXISTS s NOCACHE; DO NEXTVAL(s); \
+     ALTER SEQUENCE s INCREMENT BY 2 NOCACHE; CREATE SEQUENCE cached /* refused */; CREATE SEQUENCE own INCREMENT BY 0",
     "ALTER TABLE t ADD number SERIAL; ALTER TABLE keyless ADD id SERIAL PRIMARY KEY",
     "LOCK TABLES t READ; ALTER TABLE t ADD c INT; CREATE TABLE a LIKE t; DROP TABLE keyless, t; DROP DATABASE test; \
      UNLOCK TABLES",

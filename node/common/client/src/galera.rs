@@ -2,7 +2,7 @@
 //!
 //! | request | port | |
 //! |---|---|---|
-//! | `GET /v1/member` | 8199, token | [`FullReport`]. The request contains the members' addresses ([`MEMBERS`](crate::admin::MEMBERS)) |
+//! | `GET /v1/member` | 8199, token | [`Report`]. The request contains the members' addresses ([`MEMBERS`](crate::admin::MEMBERS)) |
 //! | `POST /v1/bootstrap` [`Bootstrap`] | 8199, token | bootstraps a new Primary component from exactly this position |
 //! | `POST /v1/drain` [`Drain`] | 8199, token | moves clients to other members. Expires unless repeated |
 //! | `GET /peer` | 8200 | [`PeerReport`] |
@@ -28,9 +28,11 @@ pub use self::{
 
 /// Port for probes, proxies and other managers.
 pub const CHECK_PORT: u16 = 8200;
-/// Ports for receiving a full copy (SST). Each start uses another one: the donor of a server that crashed continues to send for a
-/// while, and the next server must not receive that.
+/// Ports for receiving a full copy (SST), of members of any version. Each start uses another one: the donor of a server that crashed
+/// continues to send for a while, and the next server must not receive that.
 pub const TRANSFER_PORTS: RangeInclusive<u16> = 4444..=4563;
+/// Those that members after version 0.4.0 take in turn.
+pub const ROTATED_PORTS: RangeInclusive<u16> = 4444..=4459;
 
 /// An earlier Primary component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,6 +179,21 @@ pub struct FullReport {
     /// Some tables (`database.table`) whose rows differ from those of the previous member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differing_tables: Vec<String>,
+}
+
+/// A member's whole answer. Members up to version 0.4.0 send only the [`FullReport`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Report {
+    #[serde(flatten)]
+    pub full: FullReport,
+    /// Some sequences (`database.name`) of which several members can return the same value. None if it has not looked yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeating_sequences: Option<Vec<String>>,
+    /// It receives full copies only on the [`ROTATED_PORTS`].
+    #[serde(default)]
+    pub rotates_ports: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

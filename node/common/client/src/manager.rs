@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{AdminError, MemberClient},
-    galera::{Bootstrap, Drain, FullReport, MemberReport},
+    galera::{Bootstrap, Drain, FullReport, MemberReport, Report},
 };
 
 /// Client for one manager.
@@ -19,6 +19,10 @@ impl ManagerClient {
     }
 
     pub async fn full_report(&self) -> Result<FullReport, AdminError> {
+        self.0.ask("/v1/member").await
+    }
+
+    pub async fn whole_report(&self) -> Result<Report, AdminError> {
         self.0.ask("/v1/member").await
     }
 

@@ -68,7 +68,7 @@ pub(super) fn is_atomic(statement: &str) -> bool {
     defines && !(words.get(1).is_some_and(|word| word == "TABLE") && is_filled())
 }
 
-/// Adds `INCREMENT BY 0` to a `CREATE SEQUENCE` that names no increment. With any other, members repeat values.
+/// Adds `INCREMENT BY 0` to a `CREATE SEQUENCE` that names no increment. Galera would refuse its default cache.
 pub(super) fn with_unique_values(statement: &str) -> String {
     let tokens = super::reach::tokens(statement);
     let words: Vec<&str> = tokens.iter().map(|token| token.text.as_str()).collect();

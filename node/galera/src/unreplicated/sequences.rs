@@ -3,12 +3,16 @@
 //! A member reserves a block of values by writing the sequence's row. If that transaction is rolled back, the member
 //! still uses the block, but the write reaches neither the other members nor their logs. So the member replicates it
 //! later, and backups and the archive store what each member has reserved.
+//!
+//! That holds for the increment 0, with which each member has its own values. With any other, Galera does not detect that
+//! two members have taken the same value. Such sequences work through one member, so they are only reported.
 
 use std::collections::BTreeMap;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, from_row_opt};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::peers::requests::Failure;
@@ -18,11 +22,21 @@ use crate::server::sql::{NO_SUCH_TABLE, SqlError, disconnect, within};
 
 pub(super) const PATH: &str = "/sequences";
 const NAMES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE' \
-    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1, 2";
 /// The name now belongs to nothing, to a view, or to a table with other columns.
 const REPLACED: [u16; 3] = [NO_SUCH_TABLE, IS_VIEW, 1054];
 /// Each of up to seven members rounds a replicated value up to one of its own.
 const ROUNDING_MAX: i128 = 14;
+const REPORTED_MAX: usize = 20;
+
+/// The sequences (`database.name`) of which several members can return the same value. None before the first search.
+pub(crate) type Repeating = Option<Vec<String>>;
+
+#[derive(Default)]
+struct Sequences {
+    reservations: Vec<Reservation>,
+    repeating: Vec<String>,
+}
 
 /// How far one member has reserved the values of a sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,28 +104,46 @@ impl Unreplicated {
     }
 
     pub(super) async fn own_reservations(&self) -> Result<Vec<Reservation>, SqlError> {
+        Ok(self.own_sequences().await?.reservations)
+    }
+
+    /// Reports the sequences that can repeat values, and replicates the reservations of the others.
+    pub(super) async fn check_sequences(
+        &self,
+        ahead: &mut Vec<Reservation>,
+        report: &watch::Sender<Repeating>,
+    ) -> Result<(), Failure> {
+        let before = std::mem::take(ahead);
+        let Sequences { reservations, mut repeating } = self.own_sequences().await?;
+        repeating.truncate(REPORTED_MAX);
+        report.send_replace(Some(repeating));
+
+        if !reservations.is_empty() {
+            *ahead = self.replicate_reservations(&before).await?;
+        }
+        Ok(())
+    }
+
+    async fn own_sequences(&self) -> Result<Sequences, SqlError> {
         let mut connection = Account::Reader.connect(&self.sql).await?;
         let found = within(READ_TIMEOUT, select(&mut connection, self.options.ordinal)).await;
         disconnect(connection).await;
         found
     }
 
-    /// Writes the rows again that another member lacks now, and lacked in the last round: those in `ahead`.
-    pub(super) async fn replicate_reservations(&self, ahead: &mut Vec<Reservation>) -> Result<(), Failure> {
-        let before = std::mem::take(ahead);
-        if self.own_reservations().await?.is_empty() {
-            return Ok(());
-        }
+    /// Writes the rows again that another member lacks now, and lacked `before`. Returns all that one lacks now.
+    async fn replicate_reservations(&self, before: &[Reservation]) -> Result<Vec<Reservation>, Failure> {
         // The own values are read last, so that they do not undo an `ALTER SEQUENCE … RESTART`.
         let others = self.others_reservations().await;
-        *ahead = self.own_reservations().await?;
+        let mut ahead = self.own_reservations().await?;
         ahead.retain(|own| others.iter().any(|other| own.is_ahead_of(other)));
+
         for own in before {
-            if ahead.contains(&own) {
+            if ahead.contains(own) {
                 self.sql.execute(WRITE_TIMEOUT, &own.statement(true)).await?;
             }
         }
-        Ok(())
+        Ok(ahead)
     }
 
     async fn others_reservations(&self) -> Vec<Reservation> {
@@ -121,14 +153,14 @@ impl Unreplicated {
 }
 
 /// Without a cache, each transaction that uses a value writes the row. Galera allows a cache only with the increment 0.
-async fn select(connection: &mut Conn, member: u16) -> Result<Vec<Reservation>, Error> {
+async fn select(connection: &mut Conn, member: u16) -> Result<Sequences, Error> {
     connection
         .query_drop("SET NAMES utf8mb4, lock_wait_timeout = 4, sql_select_limit = 18446744073709551615")
         .await?;
-    let mut found = Vec::new();
+    let mut found = Sequences::default();
     for (database, name) in connection.query::<(String, String), _>(NAMES).await? {
         let query = format!(
-            "SELECT cycle_count, next_not_cached_value FROM {}.{} {NO_VIEW} WHERE cache_size > 1 AND increment = 0",
+            "SELECT cycle_count, next_not_cached_value, increment <> 0, cache_size > 1 FROM {}.{} {NO_VIEW} LIMIT 1",
             identifier(&database),
             identifier(&name)
         );
@@ -137,8 +169,12 @@ async fn select(connection: &mut Conn, member: u16) -> Result<Vec<Reservation>, 
             row => row?,
         };
         // Other types of values also come from a table that has taken the name.
-        if let Some(Ok((cycle, next))) = row.map(from_row_opt) {
-            found.push(Reservation { member, database, name, cycle, next });
+        match row.map(from_row_opt) {
+            Some(Ok((_, _, true, _))) => found.repeating.push(format!("{database}.{name}")),
+            Some(Ok((cycle, next, false, true))) => {
+                found.reservations.push(Reservation { member, database, name, cycle, next });
+            }
+            _ => {}
         }
     }
     Ok(found)

@@ -118,7 +118,7 @@ impl Unreplicated {
         let query = WriteSet::parse(&proposal.events).ok_or(UNREADABLE)?.statement;
         let statement = Statement::parse(&query.text, query.quoting);
 
-        self.check_harm(&statement, &query).await?;
+        self.check_harm(&statement).await?;
         while self.is_held(proposal.client, &statement, &query).await? {
             sleep(TICK).await;
         }
