@@ -35,7 +35,7 @@ const REFUSALS: [u16; 3] = [1180, 1235, 4165];
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Each follows [`TABLES`]. The cluster must refuse exactly the statements that end with `/* refused */`.
-const KNOWN: [&str; 22] = [
+const KNOWN: [&str; 24] = [
     "CREATE VIEW v AS SELECT 1; CREATE VIEW IF NOT EXISTS v AS SELECT 2; \
      EXECUTE IMMEDIATE 'CREATE /*!50001 VIEW IF NOT EXISTS */ v AS SELECT 3'",
     "CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY); CREATE TABLE a LIKE scratch; INSERT INTO a VALUES (1)",
@@ -97,6 +97,12 @@ const KNOWN: [&str; 22] = [
      PREPARE s FROM 'SET STATEMENT div_precision_increment = 0 FOR CALL p'; EXECUTE s /* refused */; \
      SET STATEMENT old_mode = '' FOR EXECUTE IMMEDIATE 'CREATE TABLE a (c TEXT CHARSET utf8)' /* refused */; \
      SET STATEMENT div_precision_increment = 0 FOR CALL p /* refused */; SET STATEMENT max_statement_time = 99 FOR CALL p",
+    "LOCK TABLES t WRITE, keyless WRITE; ALTER TABLE t MODIFY id BIGINT AUTO_INCREMENT; ALTER IGNORE TABLE t ADD UNIQUE (at); \
+     ALTER TABLE t ADD u UUID DEFAULT UUID() /* refused */; ALTER TABLE keyless ADD id SERIAL /* refused */; \
+     UNLOCK TABLES; ALTER TABLE keyless ADD id SERIAL; LOCK TABLES keyless WRITE; ALTER TABLE keyless MODIFY id INT AUTO_INCREMENT",
+    "LOCK TABLES t WRITE, keyless WRITE; DELETE FROM t; ALTER TABLE t ADD u UUID DEFAULT UUID(); \
+     SET autocommit = OFF; INSERT INTO t (id) VALUES (1); ALTER TABLE t ADD v UUID DEFAULT UUID() /* refused */; \
+     DELETE FROM keyless WHERE n = 1; ALTER TABLE keyless ADD id SERIAL; UNLOCK TABLES",
 ];
 const TABLES: &str = "CREATE TABLE t (id INT PRIMARY KEY, at DATETIME); CREATE TABLE keyless (n INT); \
     INSERT INTO t VALUES (1, '2001-01-01'), (2, '2020-07-01'); INSERT INTO keyless VALUES (2), (1)";

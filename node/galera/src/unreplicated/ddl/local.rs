@@ -74,7 +74,7 @@ impl Unreplicated {
 
     async fn drop_unless_replaced(&self, table: &Table) -> Result<(), Failure> {
         // This waits for other sessions' locks on the table. During the `DROP`, all writes would wait too.
-        self.is_empty(table, Writes::Committed).await?;
+        self.await_unlocked(table).await?;
 
         let drop = format!(
             "SET NAMES utf8mb4, foreign_key_checks = OFF, max_statement_time = 0; DROP TABLE {UNLESS_REPLACED} IF EXISTS {}",

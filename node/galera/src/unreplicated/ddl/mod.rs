@@ -20,6 +20,7 @@
 //! Each question has its own connection. It consists of a byte for its kind, a byte for the number of its parts, Galera's
 //! position, and the parts. Each part and the answer follow their length. Numbers have 8 bytes, the lowest first.
 
+mod definition;
 mod harm;
 pub(super) mod history;
 mod local;

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 
 use super::history::PARTITIONS;
 use super::outcome::StatementId;
-use super::rows::{Table, Writes};
+use super::rows::{self, Table, Writes};
 use super::settings::Settings;
 use super::statement::{Filling, Statement, joins_words};
 use super::time_zone::Zone;
@@ -13,6 +13,7 @@ use super::write_set::{Query, WriteSet};
 use super::{Client, RETRY_AFTER};
 use crate::error::chain;
 use crate::schema::privileged;
+use crate::server::sql::SqlError;
 use crate::server::status::Status;
 use crate::unreplicated::{TICK, Unreplicated, Warning, gap};
 
@@ -31,6 +32,8 @@ const VOLATILE: &str = "Each member would fill the new column with other values.
     fill it with UPDATE, and then use ALTER COLUMN ... SET DEFAULT";
 const ORDERED: &str = "The table has no primary key, and the members may store its rows in different orders. \
     Pause its writers, run ALTER TABLE ... ORDER BY with all columns, and repeat this statement while all members are Synced";
+const LOCKED: &str = "The table is locked, so Quartet cannot check that all members would get the same rows. \
+    Repeat this statement after UNLOCK TABLES";
 const HELD: &str = "An initSql is running as the superuser. Repeat this statement";
 
 /// A statement that this member is about to send.
@@ -182,7 +185,7 @@ impl Unreplicated {
             return Ok(false);
         }
         let is_held = privileged::is_held(&self.sql).await;
-        is_held.map_err(|error| format!("Repeat this statement. It could not be checked: {}", chain(&error)))
+        is_held.map_err(|error| unchecked(&error))
     }
 
     /// Whether the other members would get the same result.
@@ -212,6 +215,8 @@ impl Unreplicated {
         let (database, name) = statement.table().ok_or(NOT_UTF8)?;
         let database = database.unwrap_or_else(|| String::from_utf8_lossy(&query.database).into_owned());
         let table = Table { database, name };
+        let definition = self.definition(&table, writes).await.map_err(|error| unchecked(&error))?;
+        let Some(definition) = definition else { return Ok(()) };
 
         let (advice, is_safe) = match filling {
             Filling::Volatile => (VOLATILE, self.is_empty(&table, writes).await),
@@ -219,11 +224,13 @@ impl Unreplicated {
             Filling::Partitions { removes_rows } => {
                 (PARTITIONS, self.has_equal_partitions(&table, removes_rows).await)
             }
+            Filling::Ordered if definition.has_primary_key => return Ok(()),
             Filling::Ordered => (ORDERED, self.has_one_order(&table, writes).await),
         };
         match is_safe {
             Ok(true) => Ok(()),
             Ok(false) => Err(advice.into()),
+            Err(error) if rows::is_locked(&error) => Err(LOCKED.into()),
             Err(error) => Err(format!("{advice}. The table could not be checked: {}", chain(&*error))),
         }
     }
@@ -247,4 +254,8 @@ impl Unreplicated {
             sleep(RETRY_AFTER).await;
         }
     }
+}
+
+fn unchecked(error: &SqlError) -> String {
+    format!("Repeat this statement. It could not be checked: {}", chain(error))
 }

@@ -2,6 +2,11 @@
 //!
 //! It reads only with `HANDLER`, which returns rows in their stored order. Unlike `SELECT` and `information_schema`, it
 //! does not open views, which could run a user's code with the manager's privileges.
+//!
+//! After `LOCK TABLES … WRITE`, no other session of this member can read the rows, and the statement's own session may
+//! have that lock. It has no effect on the other members, so they can count the rows. They cannot know their order here.
+
+use std::net::IpAddr;
 
 use futures::future::try_join_all;
 use mysql_async::consts::ColumnFlags;
@@ -19,8 +24,8 @@ use crate::server::sql::{SqlError, disconnect, within};
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 
 pub(crate) const PATH: &str = "/order";
-/// The statement's own session may have locked the table.
 const SESSION: &str = "SET lock_wait_timeout = 5, max_statement_time = 0, NAMES utf8mb4";
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// There is no such database or table, or it is a view. Then the statement has no rows to fill.
 pub(super) const NO_TABLE: [u16; 3] = [1049, 1146, 1347];
 
@@ -56,6 +61,13 @@ pub(super) enum Writes {
     Before(StatementId),
 }
 
+/// What a read does if a session has locked the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfLocked {
+    Wait,
+    Fail,
+}
+
 /// Asks another member for all rows of a table.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
@@ -66,12 +78,12 @@ pub(crate) struct Request {
 impl Unreplicated {
     /// Whether all members of the group have the table, with the same columns and rows.
     pub(super) async fn exists_equally(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
-        let Some(own) = self.read_rows(table, i64::MAX, writes).await? else { return Ok(false) };
-        let group = self.published.borrow().status.clone().ok_or("the server does not respond")?;
-        let others: Vec<_> = group.members().filter(|address| *address != self.options.address).collect();
+        let Some(own) = self.read_rows(table, i64::MAX, writes, IfLocked::Wait).await? else {
+            return Ok(false);
+        };
 
         let request = Request { table: table.clone(), writes };
-        for address in others {
+        for address in self.other_members()? {
             let other: Option<Rows> = self.client.post(address, PATH, &request, WRITE_TIMEOUT).await?;
             if other.ok_or("a member runs an earlier release")?.contents != own.contents {
                 return Ok(false);
@@ -81,13 +93,17 @@ impl Unreplicated {
     }
 
     pub(super) async fn is_empty(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
-        Ok(self.read_rows(table, 1, writes).await?.is_none_or(|rows| rows.count == 0))
+        self.has_fewer_rows(table, 1, writes).await
     }
 
-    /// Whether all members store the rows in the same order.
+    /// Fails if a session keeps the table locked for some seconds.
+    pub(super) async fn await_unlocked(&self, table: &Table) -> Result<(), Failure> {
+        self.read_rows(table, 1, Writes::Committed, IfLocked::Wait).await.map(drop)
+    }
+
+    /// Whether all members store the rows of a table without a primary key in the same order.
     pub(super) async fn has_one_order(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
-        let first = self.read_rows(table, 2, writes).await?.unwrap_or_default();
-        if first.has_key || first.count < 2 {
+        if self.has_fewer_rows(table, 2, writes).await? {
             return Ok(true);
         }
 
@@ -105,11 +121,38 @@ impl Unreplicated {
         if let Writes::Before(id) = request.writes {
             timeout(READ_TIMEOUT, self.outcomes.reaches(id)).await?;
         }
-        Ok(self.read_rows(&request.table, i64::MAX, request.writes).await?.unwrap_or_default())
+        let rows = self.read_rows(&request.table, i64::MAX, request.writes, IfLocked::Wait).await?;
+        Ok(rows.unwrap_or_default())
+    }
+
+    async fn has_fewer_rows(&self, table: &Table, limit: u8, writes: Writes) -> Result<bool, Failure> {
+        let locked = match self.read_rows(table, limit.into(), writes, IfLocked::Fail).await {
+            Err(error) if is_locked(&error) => error,
+            own => return Ok(own?.is_none_or(|rows| rows.count < u64::from(limit))),
+        };
+
+        let request = Request { table: table.clone(), writes };
+        for address in self.other_members()? {
+            if let Ok(Some(rows)) = self.client.post::<Rows>(address, PATH, &request, WRITE_TIMEOUT).await {
+                return Ok(rows.count < u64::from(limit));
+            }
+        }
+        Err(locked)
+    }
+
+    fn other_members(&self) -> Result<Vec<IpAddr>, Failure> {
+        let group = self.published.borrow().status.clone().ok_or("the server does not respond")?;
+        Ok(group.members().filter(|address| *address != self.options.address).collect())
     }
 
     /// None if there is no such table.
-    async fn read_rows(&self, table: &Table, limit: i64, writes: Writes) -> Result<Option<Rows>, Failure> {
+    async fn read_rows(
+        &self,
+        table: &Table,
+        limit: i64,
+        writes: Writes,
+        if_locked: IfLocked,
+    ) -> Result<Option<Rows>, Failure> {
         let mut connection = self.connect_for_rows().await?;
         let open = format!("HANDLER {} OPEN AS filled", table.quoted());
         let mut digest = Sha256::new();
@@ -127,6 +170,9 @@ impl Unreplicated {
         let reading = async {
             if writes == Writes::Committed {
                 connection.query_drop("SET wsrep_sync_wait = 15; SELECT 1").await?;
+            }
+            if if_locked == IfLocked::Fail {
+                connection.query_drop("SET lock_wait_timeout = 0").await?;
             }
             connection.query_drop(open).await?;
             let read = format!("HANDLER filled READ FIRST LIMIT {limit}");
@@ -161,6 +207,10 @@ impl Unreplicated {
             }
         }
     }
+}
+
+pub(super) fn is_locked(error: &Failure) -> bool {
+    error.downcast_ref::<SqlError>().and_then(SqlError::code) == Some(LOCK_WAIT_TIMEOUT)
 }
 
 fn describe(column: &Column) -> String {
