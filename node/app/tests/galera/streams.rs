@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use quartet_client::galera::Privileges;
 use quartet_security::Mode;
-use quartet_test_support::installed::{installed, run, tests_folder};
+use quartet_test_support::installed::{java_arguments, tests_folder};
 use quartet_test_support::{Process, WAIT_TIMEOUT, random, until, until_true, within};
 
 use super::OLD;
@@ -18,7 +18,6 @@ const TABLE: &str = "CREATE TABLE shop.t (id INT PRIMARY KEY)";
 const REPORT: &str = "CREATE TABLE shop.report (id INT AUTO_INCREMENT PRIMARY KEY)";
 const BY_GTID: &str = "MASTER_USE_GTID = slave_pos";
 const SPEC: Spec = Spec { init_sql: TABLE, users: &["app", "cdc"], ..OLD };
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_continues_on_any_member_or_gets_an_error() {
@@ -107,19 +106,12 @@ async fn what_one_member_has_logged_never_reaches_a_replica_late() {
 #[tokio::test(flavor = "multi_thread")]
 async fn debezium_continues_on_another_member() {
     let folder = tests_folder("galera/debezium");
-    let jars = installed(&folder.join("pom.xml"), |list, into| {
-        std::fs::copy(list, into.join("pom.xml")).unwrap();
-        run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY, "-DoutputDirectory=."]).current_dir(into));
-    });
     let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &SPEC).await;
     cluster.config = Privileges::REPLICATION_CONFIG;
     cluster.start_all().await;
     cluster.limit_users(&[("cdc", false, true)]).await;
     let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-cp"])
-        .arg(jars.join("*"))
-        .arg(folder.join("Consumer.java"))
-        .current_dir(cluster.folder());
+    java.args(java_arguments(&folder)).arg(folder.join("Consumer.java")).current_dir(cluster.folder());
     let (mut consumer, mut rows) = (Process::logged(java, cluster.folder().join("debezium.log")), 0);
     cluster.rows(0, REPORT).await;
     for member in [0, 1, 0, 1] {

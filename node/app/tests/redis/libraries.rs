@@ -3,20 +3,14 @@
 use std::process::Command;
 
 use quartet_test_support::Cluster;
-use quartet_test_support::installed::{installed, run, tests_folder};
+use quartet_test_support::installed::{java_arguments, run, tests_folder};
 
 use super::{Stepped, javascript, script};
 
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
-
 fn java(name: &str, cluster: &Cluster) -> Command {
     let folder = tests_folder("redis");
-    let jars = installed(&folder.join("pom.xml"), |list, into| {
-        std::fs::copy(list, into.join("pom.xml")).unwrap();
-        run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY, "-DoutputDirectory=."]).current_dir(into));
-    });
     let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*")).arg(folder.join(name));
+    java.args(java_arguments(&folder)).arg(folder.join(name));
     java.args(cluster.redis.iter().map(u16::to_string));
     java
 }

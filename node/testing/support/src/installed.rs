@@ -5,6 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+
 /// Returns the standard output. The program must succeed.
 pub fn run(command: &mut Command) -> String {
     let done = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
@@ -35,6 +37,15 @@ pub fn node_modules(folder: &Path) -> PathBuf {
         run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
     });
     packages.join("node_modules")
+}
+
+/// Arguments of `java` for a short run with the packages of `pom.xml` in this folder. Add a source file.
+pub fn java_arguments(folder: &Path) -> [PathBuf; 3] {
+    let jars = installed(&folder.join("pom.xml"), |list, into| {
+        std::fs::copy(list, into.join("pom.xml")).unwrap();
+        run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY, "-DoutputDirectory=."]).current_dir(into));
+    });
+    ["-XX:TieredStopAtLevel=1".into(), "-cp".into(), jars.join("*")]
 }
 
 /// The folder with the packages of a list. Another list gets another folder.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use quartet_test_support::installed::{installed, run, tests_folder};
+use quartet_test_support::installed::{java_arguments, tests_folder};
 use quartet_test_support::{Process, WAIT_TIMEOUT, free_ports, until_true, within};
 
 use super::{GAP, create_slot, publish, replicate};
@@ -11,16 +11,10 @@ use crate::shard::cluster::{Cluster, Layout};
 use crate::shard::elections::insert;
 use crate::shard::space::Small;
 
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
-
 fn debezium(cluster: &Cluster, port: u16) -> Process {
     let folder = tests_folder("shard/streams");
-    let jars = installed(&folder.join("pom.xml"), |list, into| {
-        std::fs::copy(list, into.join("pom.xml")).unwrap();
-        run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY, "-DoutputDirectory=."]).current_dir(into));
-    });
     let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*")).arg(folder.join("Consumer.java"));
+    java.args(java_arguments(&folder)).arg(folder.join("Consumer.java"));
     java.arg(port.to_string()).current_dir(cluster.folder.path());
     Process::logged(java, cluster.folder.path().join("log-debezium"))
 }
