@@ -37,6 +37,16 @@ pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus")];
 /// The packages for the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
+/// For the programs in node/app/tests/applications. MediaWiki's own package needs a web server, so its test unpacks it.
+const APPLICATIONS: &[Program] = &[
+    ("myloader", "mydumper"),
+    ("php", "php-cli"),
+    ("/usr/share/doc/php-intl/copyright", "php-intl"),
+    ("/usr/share/doc/php-mbstring/copyright", "php-mbstring"),
+    ("/usr/share/doc/php-mysql/copyright", "php-mysql"),
+    ("/usr/share/doc/php-redis/copyright", "php-redis"),
+    ("/usr/share/doc/php-xml/copyright", "php-xml"),
+];
 /// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
 pub const STORAGE_TOOLS: &[Program] =
     &[("rclone", "rclone"), ("restic", "restic"), ("mariadbd", "mariadb-server-core")];
@@ -55,6 +65,7 @@ pub const SERVER_TESTS: &[&[Program]] = &[
     POSTGRES,
     POSTGRES_EXTENSIONS,
     SQL_TOOLS,
+    APPLICATIONS,
     STORAGE_TOOLS,
     MARIADB_CLIENT,
     REDIS_TOOLS,

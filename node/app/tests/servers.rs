@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 #![cfg_attr(not(feature = "long"), allow(dead_code, unused_imports, reason = "the long tests use them"))]
 
+mod applications;
 mod bucket;
 mod bucket_certificates;
 #[cfg(feature = "long")]

@@ -31,23 +31,23 @@ const TOKEN: &str = "token-of-the-test";
 const START_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
-    pub(super) members: usize,
-    pub(super) sst: &'static str,
-    pub(super) tls: Mode,
+pub(crate) struct Shape {
+    pub(crate) members: usize,
+    pub(crate) sst: &'static str,
+    pub(crate) tls: Mode,
 }
 
-pub(super) struct Spec {
-    pub(super) init_sql: &'static str,
-    pub(super) users: &'static [&'static str],
+pub(crate) struct Spec {
+    pub(crate) init_sql: &'static str,
+    pub(crate) users: &'static [&'static str],
     /// The password of all users.
-    pub(super) password: &'static str,
-    pub(super) revision: u64,
+    pub(crate) password: &'static str,
+    pub(crate) revision: u64,
 }
 
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     shape: Shape,
-    pub(super) addresses: Vec<Ipv4Addr>,
+    pub(crate) addresses: Vec<Ipv4Addr>,
     processes: Vec<Process>,
     admin: AdminClient,
     /// Members that start from now on archive their transactions.
@@ -59,7 +59,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Starts no member.
-    pub(super) async fn new(shape: Shape, spec: &Spec) -> Self {
+    pub(crate) async fn new(shape: Shape, spec: &Spec) -> Self {
         let addresses: Vec<_> = (0..shape.members).map(|_| new_address()).collect();
         // The server loads a library from this folder.
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// Where the members read the settings of backups.
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         self.root.path()
     }
 
@@ -265,7 +265,7 @@ impl Cluster {
     }
 
     /// Creates the cluster.
-    pub(super) async fn start_all(&mut self) {
+    pub(crate) async fn start_all(&mut self) {
         for member in 0..self.shape.members {
             self.start(member);
             if member == 0 {
@@ -306,7 +306,7 @@ impl Cluster {
     }
 
     /// Replaces a file that the members read.
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.folder().join("next"), text).unwrap();
         fs::rename(self.folder().join("next"), self.folder().join(name)).unwrap();
     }
@@ -324,7 +324,7 @@ impl Cluster {
         quartet_client::http().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
     }
 
-    pub(super) fn expulsions(&self) -> usize {
+    pub(crate) fn expulsions(&self) -> usize {
         let logs: String = (0..self.shape.members).map(|member| self.log(member)).collect();
         let causes =
             ["Inconsistency detected", "is inconsistent with group", "cannot apply a transaction of another"];
@@ -332,7 +332,7 @@ impl Cluster {
     }
 
     /// Connects with all privileges.
-    pub(super) async fn connect_as_manager(&self, member: usize) -> Conn {
+    pub(crate) async fn connect_as_manager(&self, member: usize) -> Conn {
         let socket = self.folder().join(format!("{member}.run")).join(SOCKET);
         Conn::new(OptsBuilder::default().socket(socket.to_str()).user(Some("mysql"))).await.unwrap()
     }

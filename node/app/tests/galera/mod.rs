@@ -9,11 +9,11 @@ mod corpus;
 mod import;
 #[cfg(feature = "long")]
 mod listed;
-mod member;
+pub(crate) mod member;
 #[cfg(feature = "long")]
 mod migrations;
 mod mtr;
-mod plain;
+pub(crate) mod plain;
 mod platform;
 mod privileges;
 #[cfg(feature = "long")]

@@ -8,15 +8,15 @@ use quartet_test_support::certificates::Certificates;
 use quartet_test_support::installed::run;
 use quartet_test_support::{Process, free_port, server_folder, until};
 
-pub(super) struct Plain {
+pub(crate) struct Plain {
     pub(super) process: Process,
-    pub(super) port: u16,
+    pub(crate) port: u16,
     pub(super) ca: String,
     folder: tempfile::TempDir,
 }
 
 impl Plain {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (folder, port) = (server_folder(), free_port());
         let (path, certificates) = (folder.path().display(), Certificates::new(folder.path(), Mode::Enabled));
         let common =
@@ -35,7 +35,7 @@ impl Plain {
         Self { process, port, ca: certificates.ca(), folder }
     }
 
-    pub(super) async fn connect(&self) -> Conn {
+    pub(crate) async fn connect(&self) -> Conn {
         let options =
             OptsBuilder::default().socket(self.folder.path().join("socket").to_str()).user(Some("root"));
         until("the server runs", async || Conn::new(options.clone()).await.ok()).await

@@ -1,0 +1,20 @@
+# Each program has a database. Its largest table is sharded, and the tables that this one refers to are on every shard.
+kind: ShardedDatabase
+metadata: {name: store}
+spec:
+  shards: 2
+  replicasPerShard: 0
+  databases: [{name: django}, {name: flyway}, {name: hibernate}, {name: knex}, {name: spring_batch}]
+  users:
+    - {name: django, database: django}
+    - {name: flyway, database: flyway}
+    - {name: hibernate, database: hibernate}
+    - {name: knex, database: knex}
+    - {name: spring_batch, database: spring_batch}
+  sharding:
+    - {table: polls_choice, column: id, hash: {}}
+    - {table: account, column: id, hash: {}}
+    - {table: item, column: id, hash: {}}
+    - {table: post, column: id, hash: {}}
+    - {table: payment, column: id, hash: {}}
+  referenceTables: [polls_question, brand, author]
