@@ -203,7 +203,8 @@ impl Cache {
         self.update_locked(now, partition, "", id, transaction.encode_to_vec().into(), timeout)
     }
 
-    /// Restarts the [`LOCK_TIMEOUT`] of a transaction in one partition.
+    /// Restarts the [`LOCK_TIMEOUT`] of a transaction in one partition, and the timeouts of the requests that wait for it.
+    /// So the caller must end a transaction that makes no progress.
     pub fn renew_locks(&mut self, now: Duration, partition: u32, transaction: &str) {
         self.lock(now, partition, "", transaction, LOCK_TIMEOUT);
     }
@@ -355,6 +356,8 @@ impl Cache {
             }
             Kind::Reply(reply) => self.lines.reply(now, reply, &mut self.effects),
             Kind::Recall(recall) => self.lines.recall(from, recall, &mut self.effects),
+            Kind::Blocked(waiters) => self.lines.wait_longer(now, from, waiters, &mut self.effects),
+            Kind::StillWaiting(waiters) => self.home.extend_timeouts(now, from, &waiters),
             Kind::Clear(clear) => {
                 self.end_earlier_terms(now, clear.partition, clear.term);
                 self.effects.push(Effect::Send { to: from, message: Kind::Cleared(clear) });

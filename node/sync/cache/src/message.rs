@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<Kind>,
     /// Further messages, without any of their own. Older versions ignore them.
     #[prost(message, repeated, tag = "15")]
@@ -48,6 +48,12 @@ pub enum Kind {
     /// The home of this term needs no values of earlier ones any more.
     #[prost(message, tag = "9")]
     Release(Fetch),
+    /// Sent from a home to a member whose requests wait for a transaction that goes on. Older versions ignore it.
+    #[prost(message, tag = "10")]
+    Blocked(Waiters),
+    /// Answers [`Kind::Blocked`] with the writes for which the member waits longer.
+    #[prost(message, tag = "11")]
+    StillWaiting(Waiters),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -138,6 +144,22 @@ pub struct Transaction {
     /// valid.
     #[prost(uint32, repeated, tag = "4")]
     pub only_read: Vec<u32>,
+}
+
+/// Requests of one member that wait for the locks of a transaction.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Waiters {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(string, tag = "3")]
+    pub transaction: String,
+    #[prost(uint64, repeated, tag = "4")]
+    pub ids: Vec<u64>,
+    /// In the member's answer, the new [`Write::timeout_ms`].
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quartet_raft::MemberId;
 
 use crate::job::{Done, Finished, IsDeclared, IsDurable, Job};
-use crate::message::{Ask, Fetch, Fetched, Kind, Refusal, Reply, reply};
+use crate::message::{Ask, Fetch, Fetched, Kind, Refusal, Reply, Waiters, reply};
 use crate::{Effect, LEASE_MAX, Limits, with_clock_drift};
 pub(crate) use directory::Request;
 use handed_over::HandedOverValues;
@@ -192,6 +192,14 @@ impl Home {
             leadership.count_reads(&mut step, &ask.key);
         } else if let Some(request) = Request::new(now, from, ask) {
             leadership.ask(&mut step, request);
+        }
+    }
+
+    pub(crate) fn extend_timeouts(&mut self, now: Duration, from: MemberId, waiters: &Waiters) {
+        if let Some(leadership) = self.leaderships.get_mut(&waiters.partition)
+            && leadership.term == waiters.term
+        {
+            leadership.extend_timeouts(now, from, waiters);
         }
     }
 

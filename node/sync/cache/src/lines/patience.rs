@@ -6,18 +6,24 @@
 //! - A request waits while its home is still answering requests that were sent before it, or just after it.
 //! - A read is repeated only after twice the time of that home's last answer, and each repetition waits twice as long.
 //! - The first answer to any attempt counts. Its lease begins when that attempt was sent.
+//! - A request waits while its home reports that it is blocked by a transaction that goes on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quartet_raft::MemberId;
 
+use super::Lines;
+use crate::message::{Kind, Waiters};
 use crate::pending::Pending;
+use crate::{Effect, millis};
 
 const WAIT_MIN: Duration = Duration::from_millis(300);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// A larger read always waits longest, because each attempt makes a busy home hold another copy of the value.
 const LARGE_BYTES: u64 = 64 << 10;
+/// How long a request waits after its home has last reported it as blocked. It outlasts [`crate::LOCK_TIMEOUT`].
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The last answer of each member.
 #[derive(Default)]
@@ -59,5 +65,40 @@ impl Patience {
         let is_behind = sent_at < last.arrived_at && last.asked_at <= sent_at + WAIT_MIN;
         let until = last.arrived_at + last.wait();
         (is_behind && now < until).then_some(until)
+    }
+}
+
+impl Lines {
+    /// Handles [`Kind::Blocked`].
+    pub(crate) fn wait_longer(
+        &mut self,
+        now: Duration,
+        from: MemberId,
+        blocked: Waiters,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.homes.get(&blocked.partition).is_none_or(|home| home.term != blocked.term) {
+            return;
+        }
+
+        let mut writes = Vec::new();
+        for id in &blocked.ids {
+            let id = *self.latest_ids.get(id).unwrap_or(id);
+            let Some(mut request) = self.remove(id) else { continue };
+            if request.waiter.is_some() {
+                request.deadline = request.deadline.max(now + BLOCKED_TIMEOUT);
+                // The home has the request, so a read need not be repeated yet.
+                request.wake = if request.write.is_some() { request.deadline } else { now + WAIT_MAX };
+            }
+            if request.write.is_some() {
+                writes.push(id);
+            }
+            self.insert(id, request);
+        }
+
+        if !writes.is_empty() {
+            let waiters = Waiters { ids: writes, timeout_ms: millis(BLOCKED_TIMEOUT), ..blocked };
+            out.push(Effect::Send { to: from, message: Kind::StillWaiting(waiters) });
+        }
     }
 }

@@ -240,6 +240,18 @@ impl Cluster {
         self.answer_id(at, response)
     }
 
+    pub(super) fn renew_locks(&mut self, at: u16, id: &str) {
+        let now = self.clock(at);
+        self.nodes[usize::from(at)].cache.renew_locks(now, PARTITION, id);
+        self.run_effects(at);
+    }
+
+    pub(super) fn unlock(&mut self, at: u16, id: &str) {
+        let now = self.clock(at);
+        self.nodes[usize::from(at)].cache.unlock(now, PARTITION, id);
+        self.run_effects(at);
+    }
+
     /// Reads the keys in one transaction. See [`set_all`].
     pub(super) fn read_all(&mut self, at: u16, id: &str, keys: &[&str]) -> u64 {
         let only_read = (0..).take(keys.len()).collect();

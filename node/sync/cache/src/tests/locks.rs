@@ -30,18 +30,14 @@ fn others_wait_for_a_renewed_lock_also_through_a_handover() {
             cluster.elect(member);
         }
         for _ in 0..7 {
-            let now = cluster.clock(2);
-            cluster.nodes[2].cache.renew_locks(now, 0, "t");
-            cluster.run_effects(2);
+            cluster.renew_locks(2, "t");
             cluster.run_for(1_000_000);
         }
         for sum in ["1", "2"] {
             assert_eq!(increment_locked(&mut cluster), Outcome::Updated(sum.into()));
         }
         assert!(!cluster.answers.contains_key(&(1, read)));
-        let now = cluster.clock(2);
-        cluster.nodes[2].cache.unlock(now, 0, "t");
-        cluster.run_effects(2);
+        cluster.unlock(2, "t");
         assert_eq!(cluster.outcome(0, write), Outcome::Updated("3".into()));
         assert!(matches!(cluster.outcome(1, read), Outcome::Found(_)));
     }

@@ -8,3 +8,4 @@ mod random;
 mod slow;
 mod states;
 mod transactions;
+mod waiters;

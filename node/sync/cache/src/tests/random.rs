@@ -5,7 +5,7 @@ use quartet_history::{Operation, Outcome as Known};
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
-use super::cluster::{Broken, Cluster, SUM};
+use super::cluster::{Broken, Cluster, SUM, TIMEOUT};
 use crate::{Failure, Found, Outcome};
 
 struct Rng(SplitMix64);
@@ -310,6 +310,47 @@ fn no_random_schedule_mixes_transactions_or_lets_a_line_outlast_one() {
         assert_eq!(check(&run.history), Ok(()), "seed {seed}");
     }
     assert!(pairs > 20 * seeds(), "{pairs} pairs");
+}
+
+#[test]
+fn no_random_schedule_lets_a_request_pass_a_transaction_that_outlasts_its_timeout() {
+    let mut long_waits = 0;
+    for seed in 0..seeds() {
+        let mut run = Run::new(seed, None);
+        for round in 0..2 {
+            let (at, holder) = (u16::try_from(run.rng.below(3)).unwrap(), format!("holder {round}"));
+            let keys = vec!["0", "5"];
+            run.cluster.transact(at, &holder, &keys, None, false);
+
+            let first = 1000 * round;
+            for value in first + 1..first + 800 {
+                run.step(value);
+                if value % 20 == 0 && !run.cluster.nodes[usize::from(at)].is_suspended {
+                    run.cluster.renew_locks(at, &holder);
+                }
+            }
+
+            let (value, start_us) = (1_000_000 + round, run.cluster.now_us);
+            let id = run.cluster.transact(at, &holder, &keys, Some(value), true);
+            run.cluster.run_for(500_000);
+            let outcome = run.cluster.answers.remove(&(at, id));
+            Sent { at, id, keys, value, start_us }.record(&mut run, outcome.as_ref());
+            run.cluster.unlock(at, &holder);
+        }
+
+        // Over slow links, the home needs long for the queued requests, because each recalls a line.
+        for _ in 0..1200 {
+            run.cluster.run_for(100_000);
+            run.collect();
+        }
+        assert_eq!(run.pending.len(), 0, "seed {seed}: requests without an answer");
+        assert_eq!(check(&run.history), Ok(()), "seed {seed}");
+
+        let answered = run.history.iter().filter(|operation| operation.answer().is_some());
+        let waits = answered.filter_map(|operation| Some(operation.end_us? - operation.start_us));
+        long_waits += waits.filter(|wait_us| u128::from(*wait_us) > TIMEOUT.as_micros()).count() as u64;
+    }
+    assert!(long_waits > 20 * seeds(), "{long_waits} long waits");
 }
 
 #[test]

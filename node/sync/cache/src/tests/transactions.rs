@@ -41,9 +41,7 @@ fn locks_are_handed_over_and_a_waiting_transaction_follows() {
         assert!(matches!(cluster.outcome(2, update), Outcome::Updated(_)));
         assert!(!cluster.answers.contains_key(&(1, waiter)));
 
-        let now = cluster.clock(2);
-        cluster.nodes[2].cache.unlock(now, 0, "holder");
-        cluster.run_effects(2);
+        cluster.unlock(2, "holder");
         assert!(matches!(cluster.outcome(1, waiter), Outcome::Updated(_)));
         assert_eq!(found(&mut cluster, 0, "b").unwrap().0, "2");
 

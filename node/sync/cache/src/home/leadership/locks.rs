@@ -48,7 +48,10 @@ impl Leadership {
         let locks = self.locks.get_mut(transaction);
         if request.key.is_empty() {
             match (locks, write.ttl_ms) {
-                (Some(locks), Some(_)) => locks.until = lock_end(step.now, write),
+                (Some(locks), Some(_)) => {
+                    locks.until = lock_end(step.now, write);
+                    self.notify_waiters(step, transaction);
+                }
                 _ => self.unlock(step, transaction),
             }
             answer(request.from, request.id, reply::Result::Updated(Bytes::new()), step.out);

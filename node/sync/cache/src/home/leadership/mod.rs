@@ -5,6 +5,7 @@ mod handover;
 mod jobs;
 mod locks;
 mod transactions;
+mod waiters;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

@@ -24,13 +24,13 @@ use crate::message::{Refusal, Transaction, Write, reply};
 use crate::{Effect, LOCK_TIMEOUT};
 
 pub(super) struct Claim {
-    keys: BTreeSet<String>,
+    pub(super) keys: BTreeSet<String>,
     /// How many of the keys have an earlier claim.
     behind: usize,
     /// None when all keys are locked.
     pub(super) waiting: Option<(Request, Transaction)>,
     /// The locks end with the first update.
-    is_single_update: bool,
+    pub(super) is_single_update: bool,
 }
 
 impl Locks {
