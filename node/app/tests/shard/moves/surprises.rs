@@ -147,3 +147,53 @@ async fn a_copy_cannot_reach_the_old_shards_and_a_move_that_is_held_up_gives_up(
     moving.cancel();
     assert!(!moving.end(true).await);
 }
+
+/// What applications run when they start. Only the first time changes anything.
+const AT_START: [&str; 12] = [
+    "CREATE SCHEMA IF NOT EXISTS extra",
+    "CREATE TABLE IF NOT EXISTS orders (k int PRIMARY KEY, made timestamptz DEFAULT now())",
+    "CREATE TABLE IF NOT EXISTS plain (id serial PRIMARY KEY)",
+    "CREATE TABLE IF NOT EXISTS copied AS SELECT 1 AS n",
+    "CREATE INDEX IF NOT EXISTS by_time ON orders (made)",
+    "CREATE SEQUENCE IF NOT EXISTS numbers",
+    "DO $$ BEGIN CREATE TYPE mood AS ENUM ('good'); EXCEPTION WHEN duplicate_object THEN NULL; END $$",
+    "ALTER TYPE mood ADD VALUE IF NOT EXISTS 'bad'",
+    "ALTER TABLE orders ADD COLUMN IF NOT EXISTS note text DEFAULT 'new'",
+    "ALTER TABLE plain DROP COLUMN IF EXISTS gone, DROP CONSTRAINT IF EXISTS gone",
+    "DROP TABLE IF EXISTS gone",
+    "BEGIN; CREATE TABLE IF NOT EXISTS plain (); INSERT INTO orders SELECT count(*) * 9 FROM orders; COMMIT",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_that_changes_nothing_works_during_a_move() {
+    let tables = serde_json::from_value(json!([layout()["sharding"][0]])).unwrap();
+    let mut cluster = Cluster::start(Layout { shards: vec![1, 1], tables, ..Layout::default() }).await;
+    let session = cluster.session().await;
+    for sql in AT_START {
+        session.batch_execute(sql).await.unwrap();
+    }
+    let (dump, held) = (schema(&cluster), hold_back(&cluster).await);
+    let moving = Move::ask(&mut cluster, 1, json!({"shards": 1, "sharding": [], "referenceTables": []}));
+    let moving = moving.create();
+    moving.until(|it| it.progress.phase == Phase::Comparing).await;
+
+    for change in [
+        "CREATE TABLE IF NOT EXISTS other ()",
+        "ALTER TABLE orders ADD COLUMN IF NOT EXISTS note text, ADD COLUMN IF NOT EXISTS other int",
+        "ALTER TABLE orders ALTER note DROP DEFAULT",
+        "ALTER TABLE orders DROP COLUMN IF EXISTS note",
+        "ALTER TYPE mood ADD VALUE IF NOT EXISTS 'other'",
+        "CREATE FUNCTION catalog_version() RETURNS int RETURN 1",
+    ] {
+        let error = session.batch_execute(change).await.unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::OBJECT_IN_USE), "{change}");
+    }
+    for sql in AT_START.repeat(2) {
+        session.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    }
+
+    drop(held);
+    assert!(moving.end(false).await);
+    assert_eq!(rows(&cluster.session().await, "TABLE orders").await.unwrap().len(), 3);
+    assert_eq!(schema(&cluster), dump);
+}

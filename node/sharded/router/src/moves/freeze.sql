@@ -26,8 +26,18 @@ BEGIN
     RETURN (ARRAY[NEW])[1];
 END $$;
 
+-- False only if this transaction has changed no table or type. Only a superuser can turn the counts off. They include those of
+-- earlier transactions until the session reports them, so what the commit of any DDL writes is left out: a function.
+CREATE FUNCTION quartet.may_have_defined() RETURNS boolean LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NOT current_setting('track_counts')::bool OR EXISTS (SELECT FROM pg_class
+        WHERE oid < 16384 AND relkind = 'r' AND relname !~ '^pg_(statistic|largeobject.*|proc|depend|shdepend)$'
+        AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0)
+$$;
+
 CREATE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    -- The session reports its counts when this transaction ends.
+    PERFORM pg_stat_force_next_flush();
     IF session_user = 'quartet' AND current_setting('quartet.moving', true) = 'on'
         OR session_user ^@ 'quartet move refresher ' AND TG_TAG IN ('REFRESH MATERIALIZED VIEW', 'REINDEX') THEN
         RETURN;
@@ -36,8 +46,13 @@ BEGIN
         PERFORM WHERE current_query() ~* '\mconcurrently\M' OR TG_TAG = 'REFRESH MATERIALIZED VIEW';
     ELSIF TG_EVENT = 'sql_drop' THEN
         PERFORM FROM pg_event_trigger_dropped_objects() WHERE original AND NOT is_temporary;
+    ELSIF TG_TAG IN ('ALTER TABLE', 'ALTER TYPE') AND NOT quartet.may_have_defined() THEN
+        -- PostgreSQL lists these even if IF NOT EXISTS has skipped all their work.
+        RETURN;
     ELSE
-        PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp';
+        -- With several shards, each commit of DDL renews the version of the catalog, also if the DDL has changed nothing.
+        PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp'
+            AND (command_tag, object_identity) IS DISTINCT FROM ('CREATE FUNCTION', 'quartet.catalog_version()');
     END IF;
     IF FOUND THEN
         PERFORM quartet.refuse(TG_TAG);
@@ -67,7 +82,8 @@ BEGIN
     EXECUTE format('ALTER DATABASE %I CONNECTION LIMIT -1', current_database());
     DROP EVENT TRIGGER quartet_move_start, quartet_move_drop, quartet_move_end;
     DROP TABLE quartet.move_marks, quartet.move_undo;
-    DROP FUNCTION quartet.frozen, quartet.frozen_rows, quartet.move_values, quartet.refuse, quartet.release, quartet.thaw CASCADE;
+    DROP FUNCTION quartet.frozen, quartet.frozen_rows, quartet.may_have_defined, quartet.move_values, quartet.refuse,
+        quartet.release, quartet.thaw CASCADE;
 END $$;
 REVOKE ALL ON FUNCTION quartet.release, quartet.thaw FROM PUBLIC;
 
