@@ -44,6 +44,7 @@ words! {
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
         SchemaApplied: "GaleraCluster: databases and users match the spec.",
+        WriterRequired: "GaleraCluster: the applications that use certain sequences must all connect to `NAME-writer`. Absent otherwise. Ready does not depend on it.",
         Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects.",
         Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
     }
@@ -163,6 +164,8 @@ words! {
             => "[Copy them into InnoDB tables](galera-operations.md#tables-that-are-not-replicated).",
         RowsDiffer: "GaleraCluster: members have different rows in a table, usually after DDL that computes values. Ready stays True."
             => "[Make the rows equal](galera-operations.md#members-with-different-rows).",
+        SequencesCanRepeat: "GaleraCluster: different members can return the same value of a sequence whose increment is not 0."
+            => "Connect the applications that use these [sequences](galera-sql.md#sequences) to `NAME-writer`.",
         AllCopiesStored: "StorageCluster: every file has all its copies.",
         CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
             => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",

@@ -9,7 +9,7 @@ use super::fleet::{condition, text};
 use crate::{galera_cluster, names, sharded_database, storage_cluster, sync_cluster};
 
 /// The conditions that people should know of, each with the status that makes it so.
-const NOTICED: [(&str, &str); 9] = [
+const NOTICED: [(&str, &str); 10] = [
     ("Ready", "False"),
     ("Ready", "Unknown"),
     ("Accepted", "False"),
@@ -19,6 +19,7 @@ const NOTICED: [(&str, &str); 9] = [
     ("MetadataCopied", "False"),
     ("Moving", "True"),
     ("Importing", "True"),
+    ("WriterRequired", "True"),
 ];
 
 pub(super) fn of(kind: Kind, resource: &Value) -> Summary {

@@ -52,6 +52,7 @@ pub(crate) struct Galera {
     /// Tables of each member that are not replicated.
     pub(crate) local_tables: BTreeMap<u16, Vec<String>>,
     pub(crate) differing_tables: BTreeSet<String>,
+    pub(crate) repeating_sequences: Option<BTreeSet<String>>,
     /// Errors of servers that run without `spec.config`.
     pub(crate) config_errors: BTreeMap<u16, String>,
     pub(crate) messages: BTreeMap<u16, String>,
@@ -138,6 +139,7 @@ pub(crate) fn cluster() -> Cluster {
         flow_control: BTreeMap::new(),
         local_tables: BTreeMap::new(),
         differing_tables: BTreeSet::new(),
+        repeating_sequences: None,
         config_errors: BTreeMap::new(),
         messages: BTreeMap::new(),
         bootstraps: 0,
@@ -175,6 +177,7 @@ impl Model for Galera {
     fn seen(cluster: &Cluster) -> LiveCluster {
         LiveCluster {
             differing_tables: cluster.own.differing_tables.clone(),
+            repeating_sequences: cluster.own.repeating_sequences.clone(),
             members: cluster.members(),
             reports: cluster.reports(),
             proxy: cluster.proxy(),

@@ -38,6 +38,8 @@ pub struct LiveCluster {
     pub reports: BTreeMap<u16, MemberReport>,
     /// Tables whose rows differ between members.
     pub differing_tables: BTreeSet<String>,
+    /// Sequences of which several members can return the same value. None if no member has looked.
+    pub repeating_sequences: Option<BTreeSet<String>>,
     pub proxy: Option<Deployment>,
     pub proxy_pods: Vec<Pod>,
     pub proxy_budget: Option<PodDisruptionBudget>,
@@ -85,8 +87,9 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let (namespace, name) = (parent.namespace.as_str(), parent.name.as_str());
     let set = parent.set(Some(MEMBER));
     let recorded = obj.status.as_ref().map_or(0, |status| status.members.len());
-    let report = |member| async move { ManagerClient::new(member).full_report().await };
-    let members = observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |it| it.member.ordinal);
+    let report = |member| async move { ManagerClient::new(member).whole_report().await };
+    let members =
+        observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |it| it.full.member.ordinal);
     let (proxy_name, proxy_labels) = (names::proxy(name), parent.query(Some(PROXY)));
     let proxies = future::try_join3(
         owned::<Deployment>(ctx, &parent, &proxy_name),
@@ -114,12 +117,14 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     } else {
         None
     };
+    let sequences: Vec<_> = reports.values().filter_map(|it| it.repeating_sequences.clone()).collect();
     Ok(LiveCluster {
         import_differences: import.as_ref().and_then(|report| report.differences.clone()),
         import: import.map(|report| report.progress),
         members,
-        differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),
-        reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.member)).collect(),
+        differing_tables: reports.values().flat_map(|it| it.full.differing_tables.clone()).collect(),
+        repeating_sequences: (!sequences.is_empty()).then(|| sequences.into_iter().flatten().collect()),
+        reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.full.member)).collect(),
         proxy,
         proxy_pods,
         proxy_budget,

@@ -24,6 +24,7 @@ use super::{
 use crate::{
     children::Parent,
     members::pods::{explain, is_ready},
+    names,
     plan::list,
     reconcile::Verdict,
     spec::faults::fault,
@@ -68,6 +69,7 @@ pub fn status(
     };
     let (import, importing) = import::report(obj, seen, inputs.now).unzip();
     observed.extend(importing);
+    observed.extend(writer_required(obj, seen));
     let generation = obj.metadata.generation;
     let mut after = GaleraClusterStatus {
         tls: crate::security::status(&seen.members),
@@ -86,10 +88,25 @@ pub fn status(
         ..GaleraClusterStatus::default()
     };
     after.conditions.retain(|it| after.import.is_some() || it.type_ != Type::Importing.as_str());
+    if seen.repeating_sequences.as_ref().is_some_and(BTreeSet::is_empty) {
+        after.conditions.retain(|it| it.type_ != Type::WriterRequired.as_str());
+    }
     if let Some(view) = &view {
         members::fill(&mut after, &before, view, obj.spec.replicas);
     }
     members::limit_writes(after, &before, inputs.now)
+}
+
+/// Only a notice: such sequences work if their clients use one member.
+fn writer_required(obj: &GaleraCluster, seen: &LiveCluster) -> Option<Observation> {
+    let sequences = seen.repeating_sequences.as_ref().filter(|sequences| !sequences.is_empty())?;
+    let message = format!(
+        "Different members can return the same value of a sequence whose increment is not 0. Connect the applications \
+         that use one to the Service {}. See \"Sequences\" in docs/galera-sql.md. Such sequences: {}.",
+        names::writer(&Parent::of(obj, LABEL).name),
+        list(sequences)
+    );
+    Some(Observation::new(Type::WriterRequired, true, Reason::SequencesCanRepeat, message))
 }
 
 /// Measured against the requested size, because the volume may be a directory on a larger shared disk. False if the

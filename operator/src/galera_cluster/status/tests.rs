@@ -181,3 +181,22 @@ fn tables_whose_rows_differ_are_named() {
     assert!(message.ends_with("galeracluster/shop quartet.dev/resync-from=shop-0"), "{message}");
     assert_eq!(condition(&status, Type::Ready).0, "True");
 }
+
+#[test]
+fn sequences_that_can_repeat_are_only_a_notice() {
+    let mut cluster = cluster().settled();
+    let healthy = cluster.status().conditions;
+    cluster.own.repeating_sequences = Some(["beauty.a".to_owned(), "beauty.b".to_owned()].into());
+    let status = cluster.status();
+    let (holds, reason, message) = condition(&status, Type::WriterRequired);
+    assert_eq!((holds.as_str(), reason.as_str()), ("True", "SequencesCanRepeat"));
+    assert!(message.contains("shop-writer") && message.ends_with("beauty.a and beauty.b."), "{message}");
+    assert!(healthy.iter().all(|before| status.conditions.contains(before)));
+
+    cluster.resource.status = Some(status.clone());
+    cluster.own.repeating_sequences = None;
+    assert_eq!(cluster.status().conditions, status.conditions, "no member has looked");
+
+    cluster.own.repeating_sequences = Some([].into());
+    assert_eq!(cluster.status().conditions, healthy);
+}
