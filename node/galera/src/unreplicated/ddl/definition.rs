@@ -18,6 +18,8 @@ const SESSION: &str = "SET NAMES utf8mb4, lock_wait_timeout = 5, max_statement_t
 pub(super) struct Definition {
     /// InnoDB stores the rows in the order of this key. A unique key without `NULL` can take its place.
     pub(super) has_primary_key: bool,
+    pub(super) columns: Vec<String>,
+    pub(super) keys: Vec<String>,
 }
 
 impl Unreplicated {
@@ -27,7 +29,7 @@ impl Unreplicated {
         table: &Table,
         writes: Writes,
     ) -> Result<Option<Definition>, SqlError> {
-        // This can be DDL, which cannot run once a statement has its place.
+        // A member of an earlier release may be the one that applies the settings. No DDL can run once a statement has its place.
         if writes == Writes::Committed {
             Account::Reader.create(&self.sql).await?;
         }
@@ -50,7 +52,12 @@ async fn read(reader: &mut Conn, table: &Table, writes: Writes) -> Result<Defini
     }
 
     let columns: Vec<Row> = reader.query(format!("SHOW COLUMNS FROM {}", table.quoted())).await?;
-    Ok(Definition { has_primary_key: texts(&columns, "Key")?.iter().any(|key| key == "PRI") })
+    let keys: Vec<Row> = reader.query(format!("SHOW KEYS FROM {}", table.quoted())).await?;
+    Ok(Definition {
+        has_primary_key: texts(&columns, "Key")?.iter().any(|key| key == "PRI"),
+        columns: texts(&columns, "Field")?,
+        keys: texts(&keys, "Key_name")?,
+    })
 }
 
 fn texts(rows: &[Row], column: &str) -> Result<Vec<String>, Error> {

@@ -31,8 +31,6 @@ impl Unreplicated {
         table: &Table,
         removes_rows: bool,
     ) -> Result<bool, Failure> {
-        // A member of an earlier release may be the one that applies the settings.
-        Account::Reader.create(&self.sql).await?;
         let own = self.history_partitions(table).await?;
         let rotation = own.lines().next().unwrap_or_default();
         if removes_rows && rotation.starts_with("LIMIT") {

@@ -3,6 +3,7 @@
 use quartet_client::galera::Position;
 use tokio::time::sleep;
 
+use super::definition::Definition;
 use super::history::PARTITIONS;
 use super::outcome::StatementId;
 use super::rows::{self, Table, Writes};
@@ -157,7 +158,7 @@ impl Unreplicated {
             return Err(HELD.into());
         }
         self.check_drop(id, client, &query).await?;
-        if let Err(refusal) = self.check_rows(&statement, &query, Writes::Before(id)).await
+        if let Err(refusal) = self.check_table(&statement, &query, Writes::Before(id)).await
             && !self.require_copies_if_alone().await
         {
             return Err(refusal);
@@ -193,39 +194,52 @@ impl Unreplicated {
         if statement.reads_session() {
             return Err(READS_SESSION.into());
         }
-        if statement.has_local_history() {
-            return Err(LOCAL_HISTORY.into());
-        }
         if written != query.text && joins_words(written, query.quoting) {
             return Err(JOINED_WORDS.into());
         }
         if statement.has_converted_name(written) {
             return Err(NOT_UTF8.into());
         }
-        self.check_rows(statement, query, Writes::Committed).await
+        self.check_table(statement, query, Writes::Committed).await
     }
 
-    async fn check_rows(
+    /// The checks that depend on the statement's table.
+    async fn check_table(
         &self,
         statement: &Statement<'_>,
         query: &Query,
         writes: Writes,
     ) -> Result<(), String> {
-        let Some(filling) = statement.filling() else { return Ok(()) };
+        if statement.filling().is_none() && !statement.has_local_history() {
+            return Ok(());
+        }
+
         let (database, name) = statement.table().ok_or(NOT_UTF8)?;
         let database = database.unwrap_or_else(|| String::from_utf8_lossy(&query.database).into_owned());
         let table = Table { database, name };
         let definition = self.definition(&table, writes).await.map_err(|error| unchecked(&error))?;
-        let Some(definition) = definition else { return Ok(()) };
 
+        let run = match &definition {
+            Some(definition) => statement.without_skipped(definition),
+            None => Some(statement.clone()),
+        };
+        if run.as_ref().is_some_and(Statement::has_local_history) {
+            return Err(LOCAL_HISTORY.into());
+        }
+        match run.and_then(|run| run.filling()).zip(definition) {
+            Some((Filling::Ordered, Definition { has_primary_key: true, .. })) | None => Ok(()),
+            Some((filling, _)) => self.check_rows(filling, &table, writes).await,
+        }
+    }
+
+    async fn check_rows(&self, filling: Filling, table: &Table, writes: Writes) -> Result<(), String> {
         let (advice, is_safe) = match filling {
-            Filling::Volatile => (VOLATILE, self.is_empty(&table, writes).await),
+            Filling::Volatile => (VOLATILE, self.is_empty(table, writes).await),
             Filling::Partitions { .. } if writes != Writes::Committed => return Ok(()),
             Filling::Partitions { removes_rows } => {
-                (PARTITIONS, self.has_equal_partitions(&table, removes_rows).await)
+                (PARTITIONS, self.has_equal_partitions(table, removes_rows).await)
             }
-            Filling::Ordered if definition.has_primary_key => return Ok(()),
-            Filling::Ordered => (ORDERED, self.has_one_order(&table, writes).await),
+            Filling::Ordered => (ORDERED, self.has_one_order(table, writes).await),
         };
         match is_safe {
             Ok(true) => Ok(()),

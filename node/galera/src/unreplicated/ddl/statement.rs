@@ -1,5 +1,7 @@
 //! What the text of a DDL statement says about its effects. The server has parsed it already, so it is valid. Pure.
 
+mod skipped;
+
 use std::ops::Range;
 
 use crate::schema::repeatable::{is_among, is_name};
@@ -15,6 +17,7 @@ const SCHEDULE: &str = "AT EVERY STARTS ENDS INTERVAL CURRENT_TIMESTAMP CURRENT_
 const UNITS: &str = "YEAR QUARTER MONTH WEEK DAY HOUR MINUTE SECOND MICROSECOND";
 const AFTER_SCHEDULE: &str = "ON RENAME ENABLE DISABLE COMMENT DO";
 
+#[derive(Clone)]
 pub(super) struct Statement<'a> {
     /// `SET STATEMENT … FOR`.
     settings: Vec<Token<'a>>,
@@ -206,9 +209,9 @@ impl<'a> Statement<'a> {
         (ignores || clauses.iter().any(|clause| numbers_rows(clause))).then_some(Filling::Ordered)
     }
 
-    /// The database, if it is named, and the table of an `ALTER TABLE`. None if they are not UTF-8.
+    /// The database, if it is named, and the table of a `CREATE TABLE` or `ALTER TABLE`. None if they are not UTF-8.
     pub(super) fn table(&self) -> Option<(Option<String>, String)> {
-        match self.altered()?.0 {
+        match self.split_at_name()?.0 {
             [database, _, table] => Some((Some(database.name()?), table.name()?)),
             name => Some((None, name.last()?.name()?)),
         }
@@ -219,20 +222,29 @@ impl<'a> Statement<'a> {
         if self.command() != ("ALTER", "TABLE") {
             return None;
         }
-        let rest = self.rest();
-        let rest = if words(rest).starts_with(&["IF", "EXISTS"]) { &rest[2..] } else { rest };
-        let name_length = match words(rest)[..] {
-            [".", ..] => 2,
-            [_, ".", ..] => 3,
-            _ => 1,
-        };
-        let (name, rest) = rest.split_at_checked(name_length)?;
+        let (name, rest) = self.split_at_name()?;
         let wait_length = match words(rest)[..] {
             ["WAIT", ..] => 2,
             ["NOWAIT", ..] => 1,
             _ => 0,
         };
         Some((name, rest.get(wait_length..)?))
+    }
+
+    /// The object's name, and what follows it.
+    fn split_at_name(&self) -> Option<(&[Token<'a>], &[Token<'a>])> {
+        let rest = self.rest();
+        let rest = match words(rest)[..] {
+            ["IF", "EXISTS", ..] => &rest[2..],
+            ["IF", "NOT", "EXISTS", ..] => &rest[3..],
+            _ => rest,
+        };
+        let name_length = match words(rest)[..] {
+            [".", ..] => 2,
+            [_, ".", ..] => 3,
+            _ => 1,
+        };
+        rest.split_at_checked(name_length)
     }
 }
 
