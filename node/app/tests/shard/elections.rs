@@ -5,6 +5,7 @@ use std::ops::Range;
 use quartet_client::database::Mode;
 use quartet_test_support::{Signal, until};
 use quartet_topology::message::ShardOverview;
+use serde_json::json;
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout};
@@ -74,6 +75,49 @@ async fn a_primary_that_hands_over_still_waits_for_its_replica() {
     cluster.shards[0][old].start();
     let confirmed: &[i64] = if answer.is_ok() { &[0, 1] } else { &[0] };
     nothing_is_lost(confirmed, &cluster.rows(0, cluster.primary(0).await).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hibernated_shard_waits_for_its_primary_unless_the_loss_is_accepted() {
+    let mut cluster = Cluster::start(Layout { mode: Mode::Async, ..Layout::default() }).await;
+    until("the level is raised", async || cluster.all_shards().await.filter(|all| all.level > 0)).await;
+    let primary = cluster.primary(0).await;
+    let replica = 1 - primary;
+
+    let confirmed = wake_without_primary(&mut cluster, primary, 0..20).await;
+    cluster.shards[0][primary].start();
+    cluster.streaming().await;
+    assert_eq!(cluster.primary(0).await, primary);
+    nothing_is_lost(&confirmed, &cluster.rows(0, replica).await);
+
+    wake_without_primary(&mut cluster, primary, 20..40).await;
+    let url = format!("http://{}/topology/accept-loss", cluster.routers[0].http);
+    let request = quartet_client::http().build().unwrap().post(url).bearer_auth("token");
+    let answer = request.json(&json!({"shard": 0, "ordinal": replica})).send().await.unwrap();
+    answer.error_for_status().unwrap();
+    assert_eq!(cluster.primary(0).await, replica);
+    assert_eq!(Vec::from_iter(cluster.rows(0, replica).await), confirmed);
+}
+
+/// Stops the replica, writes, stops the primary and the router, and starts all but the primary. Returns the written rows
+/// when the shard waits.
+async fn wake_without_primary(cluster: &mut Cluster, primary: usize, ids: Range<i64>) -> Vec<i64> {
+    let replica = 1 - primary;
+    cluster.shards[0][replica].process.signal(Signal::TERM);
+    cluster.shards[0][replica].has_ended().await;
+    let confirmed = insert(&cluster.session().await, ids).await;
+    cluster.shards[0][primary].process.signal(Signal::TERM);
+    cluster.shards[0][primary].has_ended().await;
+    cluster.routers[0].process.kill();
+
+    cluster.routers[0].process.start();
+    cluster.shards[0][replica].start();
+    until("the replica says how to continue", async || {
+        assert_eq!(cluster.overview(0).await?.primary, None, "the replica was promoted");
+        cluster.shards[0][replica].report().await?.message.filter(|text| text.contains("--accept-loss"))
+    })
+    .await;
+    confirmed
 }
 
 #[cfg(feature = "long")]

@@ -425,6 +425,7 @@ impl Manager {
                 joined: saved.joined,
                 followed: saved.followed,
                 leaving: stopping || draining,
+                stopping,
                 full: self.full,
                 released: facts.released,
                 synced,

@@ -19,6 +19,7 @@ use crate::run::Options;
 use crate::sql::{Local, Probe};
 
 /// What the manager adds to the state of PostgreSQL.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Facts {
     /// Number of the running server. Probes of earlier servers are ignored.
@@ -28,6 +29,7 @@ pub(crate) struct Facts {
     pub(crate) joined: bool,
     pub(crate) followed: Option<(u32, u64)>,
     pub(crate) leaving: bool,
+    pub(crate) stopping: bool,
     pub(crate) full: bool,
     pub(crate) released: Option<Released>,
     /// Revision of the standby set that covers all writes.
@@ -48,6 +50,8 @@ pub(crate) struct Status {
     pub(crate) assignment: Assignment,
     /// When the report was sent that this assignment responds to.
     pub(crate) at: Option<Instant>,
+    /// That report said that the manager is shutting down.
+    pub(crate) stopping: bool,
     pub(crate) probe: Probe,
     /// The server that was probed.
     pub(crate) server: Option<u64>,
@@ -179,6 +183,7 @@ impl Reporter {
                 self.fence.record(&assignment, (assignment.lease_ms > 0 && !is_released).then_some(until));
 
                 (status.assignment, status.at, status.error) = (assignment, Some(sent), None);
+                status.stopping = facts.stopping;
             }
             Err(error) => status.error = Some(error),
         }
@@ -215,6 +220,7 @@ impl Reporter {
             synced: facts.synced,
             checkpointed: probe.checkpointed,
             leaving: facts.leaving,
+            stopping: facts.stopping,
             released: released.is_some(),
             full: facts.full,
             admin_port: self.options.admin.as_ref().map_or(0, |admin| admin.listen.port().into()),

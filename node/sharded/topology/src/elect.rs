@@ -31,6 +31,15 @@ fn waiting_for_writes(ordinals: &[u32]) -> String {
     )
 }
 
+fn waiting_for_stopped_primary(shard: &Shard) -> String {
+    let last: Vec<u32> = shard.last.map(|id| id.ordinal).into_iter().collect();
+    format!(
+        "{}, because it was stopped last. If its volume is lost, run `kubectl quartet promote POD --accept-loss` for a \
+         replica",
+        waiting_for_writes(&last)
+    )
+}
+
 /// Returns the next primary, or the reason why there is none yet.
 pub(crate) fn next_primary(shard: &Shard, now: u64) -> Result<Id, String> {
     if shard.rebuilding {
@@ -61,6 +70,9 @@ pub(crate) fn next_primary(shard: &Shard, now: u64) -> Result<Id, String> {
 /// The standby that can take over at once from a primary that is shutting down or whose server does not start.
 pub(crate) fn successor(shard: &Shard, now: u64) -> Option<Id> {
     let holder = shard.holder.and_then(|id| shard.instance(id))?;
+    if let Some(forced) = shard.forced.filter(|id| current_instance(shard, *id, now).is_some()) {
+        return Some(forced);
+    }
     if !holder.report.leaving {
         return best_standby(shard, now).ok();
     }
@@ -100,7 +112,8 @@ fn first_primary(shard: &Shard, now: u64) -> Result<Id, String> {
 fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
     let best = |of: &dyn Fn(&Instance) -> bool| {
         let able = candidates(shard, now).filter(|instance| of(instance));
-        able.max_by_key(|instance| rank(instance)).map(|instance| instance.report.id)
+        let best = able.max_by_key(|instance| (rank(instance), !shard.is_left_behind(instance)));
+        best.map(|instance| instance.report.id)
     };
     if shard.stopped_at > 0 {
         // The primary sent all WAL before it stopped, so a standby with its last checkpoint has everything.
@@ -123,7 +136,12 @@ fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
         let connected = |instance: &Instance| {
             instance.streamed > 0 && instance.streamed + DISCONNECTED_MS >= shard.renewed
         };
-        return best(&connected).ok_or_else(|| NO_CANDIDATE.into());
+        let chosen = best(&connected);
+        let most_advanced = chosen.or_else(|| best(&|_| true)).and_then(|id| shard.instance(id));
+        if most_advanced.is_some_and(|instance| shard.is_left_behind(instance)) {
+            return Err(waiting_for_stopped_primary(shard));
+        }
+        return chosen.ok_or_else(|| NO_CANDIDATE.into());
     }
     let last: Vec<u32> = shard.last.map(|id| id.ordinal).into_iter().collect();
     if shard.standbys.is_empty() || shard.standbys.iter().any(|set| set.members.is_empty()) {

@@ -12,6 +12,8 @@
 //! | [`fence`] | when a manager pauses, continues or kills the server of a primary |
 //! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
+//! | `stops` | when a shard waits for a primary that was stopped on purpose, in `mode: async` |
+//! | `level` | turns on new rules when all members support them |
 //! | [`moves`] | which generation of shards serves, and the steps to the next |
 //! | [`service`] | a member of the topology, and its HTTP |
 //! | [`client`] | the client for managers and routers |
@@ -25,6 +27,7 @@ pub mod fence;
 mod follow;
 mod lag;
 pub mod lease;
+mod level;
 pub mod machine;
 pub mod message;
 mod metrics;
@@ -33,6 +36,7 @@ mod probes;
 mod rebuild;
 pub mod service;
 mod standbys;
+mod stops;
 #[cfg(test)]
 mod tests;
 pub mod view;

@@ -1,7 +1,7 @@
 //! The replicated state machine.
 //!
-//! A log must give the same state in every version. So a new rule that changes the state applies only to reports with
-//! fields that older managers or routers do not send.
+//! A log must give the same state in every version. So a new rule that changes the state starts at a logged level, or
+//! applies only to reports with fields that older managers or routers do not send.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use quartet_raft::LogTime;
 use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
 use crate::lag::WalHistory;
+use crate::level::STOPS_LEVEL;
 use crate::message::{
     AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Leadership, Memory,
     Outcome, Overview, Report, Role, Shard, ShardOverview, State, Upstream,
@@ -50,6 +51,10 @@ impl StateMachine for Topology {
             Ok(Some(Kind::Report(report))) => self.report(at.time.0, report),
             Ok(Some(Kind::AcceptLoss(accept))) => self.accept_loss(at.time.0, accept),
             Ok(Some(Kind::Move(command))) => self.drive(at.time.0, &command),
+            Ok(Some(Kind::Level(level))) => {
+                self.state.level = self.state.level.max(level);
+                Outcome::Done(true)
+            }
             Ok(None) => Outcome::Refused("this version does not support the command".into()),
             Err(error) => Outcome::Refused(format!("the command is invalid: {error}")),
         };
@@ -64,9 +69,14 @@ impl StateMachine for Topology {
     fn query(&self, now: LogTime, _: &[u8]) -> Bytes {
         let shards = self.state.shards.iter();
         let shards = shards.map(|(number, shard)| (*number, self.overview(*number, shard, now.0)));
-        Overview { shards: shards.collect(), moves: self.moves.text(), serving: self.moves.serving }
-            .encode_to_vec()
-            .into()
+        Overview {
+            shards: shards.collect(),
+            moves: self.moves.text(),
+            serving: self.moves.serving,
+            level: self.state.level,
+        }
+        .encode_to_vec()
+        .into()
     }
 
     fn deadline(&self) -> Option<LogTime> {
@@ -91,7 +101,8 @@ impl StateMachine for Topology {
 }
 
 impl Topology {
-    fn report(&mut self, now: u64, report: Report) -> Outcome {
+    fn report(&mut self, now: u64, mut report: Report) -> Outcome {
+        report.stopping &= self.state.level >= STOPS_LEVEL;
         if let Err(why) = check(&report) {
             return Outcome::Refused(why);
         }
@@ -125,7 +136,7 @@ impl Topology {
         let Some(shard) = shard else {
             return Outcome::Refused(format!("shard {} not found", accept.shard));
         };
-        if shard.holder.is_some() {
+        if shard.holder.is_some() && (!shard.is_waking() || shard.serving_primary(now).is_some()) {
             return Outcome::Refused("the shard already has a primary".into());
         }
         let chosen = shard.instances.get(&accept.ordinal).map(|instance| &instance.report);
@@ -209,6 +220,7 @@ impl Shard {
         }
         self.compare_with(now, &report);
         let streamed = self.instance(id).map_or(0, |known| known.streamed);
+        let left_at = self.record_stop(now, &report);
         self.expected = report.instances;
         if self.system == 0 && report.led >= self.term {
             // The topology has lost its state, in a log of version 0.1.
@@ -217,7 +229,7 @@ impl Shard {
         if self.holder == Some(id) {
             self.renew(now, &report);
         }
-        self.instances.insert(id.ordinal, Instance { report, reported_at: now, streamed });
+        self.instances.insert(id.ordinal, Instance { report, reported_at: now, streamed, left_at });
         Ok(())
     }
 
@@ -242,7 +254,7 @@ impl Shard {
         for id in report.streaming.iter().filter(|id| !report.silent.contains(id)) {
             let instance = self.instances.get_mut(&id.ordinal).filter(|instance| instance.report.id == *id);
             if let Some(instance) = instance {
-                instance.streamed = now;
+                instance.record_streaming(now);
             }
         }
         self.update_standbys(now, report.synced);
@@ -357,12 +369,16 @@ impl Shard {
 
     /// Records the start of a primary, which may acknowledge writes from now on.
     fn start_leading(&mut self, now: u64, id: Id) {
+        if self.last != Some(id) {
+            self.primary_left_at = 0;
+        }
+
         let before = self.renewed;
         (self.assigned_at, self.renewed, self.last) = (now, now, Some(id));
         (self.stopped_at, self.stopped_on, self.forced) = (0, 0, None);
         for instance in self.instances.values_mut() {
             if instance.report.id == id {
-                instance.streamed = 0;
+                (instance.streamed, instance.left_at) = (0, 0);
             } else if instance.streamed > 0 && instance.streamed + GRACE_MS >= before {
                 // It has had no time to connect to the new primary.
                 instance.streamed = now;

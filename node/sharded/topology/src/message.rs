@@ -128,6 +128,9 @@ pub struct Report {
     /// The length of the lease that the manager asks for; 0 for the default. See [`crate::lease`].
     #[prost(uint64, tag = "28")]
     pub lease_ms: u64,
+    /// The manager is shutting down. Unlike `leaving`, this is not set for a switchover.
+    #[prost(bool, tag = "29")]
+    pub stopping: bool,
 }
 
 /// The part of a shard's state that every instance saves, in case the routers lose theirs.
@@ -243,7 +246,7 @@ pub struct AcceptLoss {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4")]
     pub kind: Option<Kind>,
 }
 
@@ -257,6 +260,9 @@ pub enum Kind {
     /// A [`crate::moves::MoveCommand`]. The operator asks for a move only when all routers know it.
     #[prost(string, tag = "3")]
     Move(String),
+    /// Raises [`State::level`].
+    #[prost(uint32, tag = "4")]
+    Level(u32),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -289,6 +295,9 @@ pub struct Overview {
     /// The generation of shards that serves.
     #[prost(uint32, tag = "3")]
     pub serving: u32,
+    /// [`State::level`].
+    #[prost(uint32, tag = "4")]
+    pub level: u32,
 }
 
 impl Overview {
@@ -350,6 +359,9 @@ pub struct State {
     /// [`crate::moves::Moves`]. Set only in snapshots.
     #[prost(string, tag = "3")]
     pub moves: String,
+    /// Which rules apply. It is raised when all members support them.
+    #[prost(uint32, tag = "4")]
+    pub level: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -413,6 +425,9 @@ pub struct Shard {
     /// This topology has assigned an instance to create the shard's data.
     #[prost(bool, tag = "21")]
     pub founding: bool,
+    /// When the last primary last reported that it is shutting down; 0 if it has served since.
+    #[prost(uint64, tag = "22")]
+    pub primary_left_at: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -424,4 +439,7 @@ pub struct Instance {
     /// When it last streamed from the last primary; 0 if never.
     #[prost(uint64, tag = "3")]
     pub streamed: u64,
+    /// When it first reported that it is shutting down; 0 if it has caught up since.
+    #[prost(uint64, tag = "4")]
+    pub left_at: u64,
 }

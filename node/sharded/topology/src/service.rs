@@ -30,6 +30,7 @@ use quartet_serve::{Refusal, token};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::level;
 use crate::machine::Topology;
 use crate::message::{
     AcceptLoss, Answer, Command, InstanceOverview, Kind, Outcome, Overview, Report, Role as ServerRole,
@@ -38,9 +39,9 @@ use crate::message::{
 use crate::metrics::{self, MoreMetrics};
 
 /// One Raft group contains all shards.
-const GROUP: GroupId = GroupId(0);
+pub(crate) const GROUP: GroupId = GroupId(0);
 /// Allows for an election. Clients retry.
-const TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(1500);
 /// Short enough that a lease survives the loss of the leader: 0.6 to 1.2 s, at 50 ms per tick.
 const ELECTION_TICKS: u32 = 12;
 
@@ -128,11 +129,7 @@ impl Role for Service {
     }
 
     async fn work(self: Arc<Self>) {
-        loop {
-            let overview = if self.shell.leads(GROUP) { self.overview().await.ok() } else { None };
-            *self.overview.lock().unwrap_or_else(PoisonError::into_inner) = overview.unwrap_or_default();
-            tokio::time::sleep(METRICS_INTERVAL).await;
-        }
+        tokio::join!(level::raise(&self.shell), self.update_metrics());
     }
 }
 
@@ -176,10 +173,18 @@ async fn describe(State(service): State<Arc<Service>>) -> Result<Json<TopologyBo
 }
 
 impl Service {
+    async fn update_metrics(&self) {
+        loop {
+            let overview = if self.shell.leads(GROUP) { self.overview().await.ok() } else { None };
+            *self.overview.lock().unwrap_or_else(PoisonError::into_inner) = overview.unwrap_or_default();
+            tokio::time::sleep(METRICS_INTERVAL).await;
+        }
+    }
+
     async fn execute(&self, kind: Kind) -> Result<Answer, Refusal> {
         let timeout = match &kind {
             Kind::Report(report) => TIMEOUT.max(Duration::from_millis(report.timeout_ms() / 3)),
-            Kind::AcceptLoss(_) | Kind::Move(_) => TIMEOUT,
+            Kind::AcceptLoss(_) | Kind::Move(_) | Kind::Level(_) => TIMEOUT,
         };
         let command = Command { kind: Some(kind) }.encode_to_vec().into();
         let answer = self.shell.execute(GROUP, command, None, timeout).await.map_err(refusal)?;

@@ -27,7 +27,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 6 | withheld deliveries of SyncCluster |
 /// | 7 | policies, lifecycle rules and tags of StorageCluster |
 /// | 8 | transactions of SyncCluster over several keys |
-pub const VERSION: u16 = 8;
+/// | 9 | levels of the topology of ShardedDatabase |
+pub const VERSION: u16 = 9;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

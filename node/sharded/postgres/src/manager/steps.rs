@@ -215,10 +215,9 @@ impl Manager {
         loop {
             {
                 let status = self.parts.status.borrow_and_update();
-                let answered = status.at.is_some_and(|at| at > started);
                 let assignment = &status.assignment;
                 let goes = match assignment.duty() {
-                    _ if !answered => self.server.is_none(),
+                    _ if !status.stopping => self.server.is_none(),
                     Duty::Lead if status.probe.role == Role::Primary => started.elapsed() > SUCCESSOR_TIMEOUT,
                     Duty::Follow => !upstream(assignment).is_some_and(|primary| primary.awaits),
                     _ => true,

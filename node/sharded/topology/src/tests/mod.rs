@@ -4,6 +4,7 @@ mod moves;
 mod rebuild;
 mod safety;
 mod schedules;
+mod stops;
 
 use prost::Message;
 use quartet_raft::{Index, LogTime};
