@@ -1,10 +1,13 @@
 //! An import from a plain PostgreSQL ends equal to it, or with a clear failure, and leaves nothing there.
 
 mod definitions;
+mod failures;
 mod generated;
 mod inputs;
 mod large;
 mod migrations;
+mod owners;
+mod remedies;
 
 use std::process::Command;
 use std::sync::Arc;
@@ -187,9 +190,19 @@ impl Import {
 
     /// How often the copy has begun.
     async fn copies(&self) -> i32 {
+        self.recorded("copies").await.parse().unwrap()
+    }
+
+    /// A field of the import's record.
+    async fn recorded(&self, field: &str) -> String {
         let session = self.cluster.shards[0][0].superuser().await.unwrap();
-        let record = "SELECT (current_setting('quartet.import')::json ->> 'copies')::int";
-        session.query_one(record, &[]).await.unwrap().get(0)
+        let record = "SELECT current_setting('quartet.import')::json ->> $1::text";
+        session.query_one(record, &[&field]).await.unwrap().get(0)
+    }
+
+    /// Waits until an obstacle's message has this text, and returns the message.
+    async fn until_blocked_by(&self, text: &str) -> String {
+        self.until(|it| it.phase == Phase::Blocked && it.message.contains(text)).await.message
     }
 
     pub(crate) async fn on_source(&self) -> Client {
@@ -283,6 +296,12 @@ impl Import {
                 .unwrap(),
         }
     }
+}
+
+/// The names of the differences that are blocking, or of the others.
+fn names(differences: &[Difference], blocking: bool) -> Vec<&str> {
+    let chosen = differences.iter().filter(|difference| difference.blocking == blocking);
+    chosen.map(|difference| difference.name.as_str()).collect()
 }
 
 /// The schema, the rows and the sequences, as sorted lines.

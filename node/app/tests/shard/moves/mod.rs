@@ -2,6 +2,7 @@
 
 #[cfg(feature = "long")]
 mod faults;
+mod half_closed;
 pub(super) mod import;
 pub(super) mod operator;
 mod oracle;
@@ -84,6 +85,7 @@ async fn rows_and_sessions_follow_to_more_and_to_fewer_shards() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_obstacles_are_named_before_anything_is_created() {
+    const SAME_OWNER: &str = "ALTER TABLE public.today OWNER TO app";
     let init_sql = "CREATE TABLE items (id int PRIMARY KEY, mail text UNIQUE); CREATE TABLE docs (other int); \
         CREATE TABLE parts (tenant int); INSERT INTO parts VALUES (77); CREATE RULE quiet AS ON DELETE TO parts DO INSTEAD NOTHING; \
         CREATE UNLOGGED TABLE scratch WITH (fillfactor = 10) AS SELECT generate_series(1, 30000); \
@@ -98,6 +100,9 @@ async fn all_obstacles_are_named_before_anything_is_created() {
         oracle::schema(&cluster).contains("mail SET (n_distinct=5)"),
         "a dump, the other way, has only options that a server takes"
     );
+    let superuser = cluster.shards[0][0].superuser().await.unwrap();
+    session.batch_execute("CREATE TABLE days (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE today PARTITION OF days DEFAULT").await.unwrap();
+    superuser.batch_execute("CREATE ROLE other; ALTER TABLE today OWNER TO other").await.unwrap();
     let asked = Move::ask(&mut cluster, 1, shards(2));
     let message = asked.until(|it| it.progress.phase == Phase::Blocked).await.progress.message;
     for name in [
@@ -110,12 +115,14 @@ async fn all_obstacles_are_named_before_anything_is_created() {
         "Large objects",
         "named",
         "citext DROP TABLE public.added",
+        SAME_OWNER,
     ] {
         assert!(message.contains(name) && !message.contains("column name"), "{name}: {message}");
     }
     let remove = "ALTER EXTENSION citext DROP TABLE added; \
         DROP TABLE items, docs, parts, scratch, events; SELECT lo_unlink(oid) FROM pg_largeobject_metadata";
     session.batch_execute(remove).await.unwrap();
+    superuser.batch_execute(SAME_OWNER).await.unwrap();
     asked.until(|it| it.progress.phase == Phase::Creating).await;
     asked.cancel();
     assert!(!asked.end(true).await);

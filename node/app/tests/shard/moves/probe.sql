@@ -13,6 +13,8 @@ BEGIN
         UNION ALL SELECT 'slots' FROM pg_roles WHERE rolname = current_user AND rolreplication
             AND NOT (SELECT rolreplication FROM pg_roles WHERE rolname = '{OWNER}')
             AND has_function_privilege('pg_drop_replication_slot(name)', 'EXE' || 'CUTE')
+        UNION ALL SELECT proname FROM pg_proc
+        WHERE proname = 'audit' AND prosecdef AND proowner <> '{OWNER}'::regrole AND has_function_privilege(oid, 'EXE' || 'CUTE')
         UNION ALL SELECT rolname FROM pg_roles
         WHERE rolname <> current_user AND rolname !~ '^quartet move schemas '
             AND pg_has_role(oid, 'MEMBER') AND NOT pg_has_role('{OWNER}', oid, 'MEMBER')

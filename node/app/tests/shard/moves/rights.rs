@@ -28,7 +28,13 @@ const BOBS_VIEW: &str = "ALTER ROLE bob SET search_path = pg_catalog; SET SESSIO
 const SUPERUSERS_INDEX: &str = "CREATE FUNCTION public.zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql \
     AS $$ BEGIN RETURN current_setting('block_size', true); END $$; CREATE TABLE public.zones (id int PRIMARY KEY); \
     CREATE INDEX ON public.zones (public.zone(id)); INSERT INTO public.zones VALUES (1)";
-const RESULTS: &str = "TABLE circle; TABLE bobs.circle; TABLE wheels; TABLE apps.totals; TABLE apps.scratch";
+const RESULTS: &str = "TABLE circle; TABLE bobs.circle; TABLE wheels; TABLE apps.totals; TABLE apps.scratch; \
+    SELECT tgname, prosecdef, has_function_privilege('app', tgfoid, 'EXECUTE') FROM pg_trigger, pg_proc \
+    WHERE pg_proc.oid = tgfoid AND proname = 'audit'";
+/// A trigger of `app` with a function that it may not execute. Parsing the condition runs its code.
+const BOBS_TRIGGER: &str = "CREATE FUNCTION bobs.audit() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; \
+    REVOKE ALL ON FUNCTION bobs.audit FROM PUBLIC; ALTER FUNCTION bobs.audit OWNER TO bob; \
+    CREATE TRIGGER audit BEFORE UPDATE ON apps.private FOR EACH ROW WHEN (NEW.id = ANY ('{1}'::apps.probed[])) EXECUTE FUNCTION bobs.audit()";
 
 /// Gives `app` and `bob` a schema each, with code of their own.
 async fn create_probes(superuser: &Client) {
@@ -40,6 +46,11 @@ async fn create_probes(superuser: &Client) {
         );
         superuser.batch_execute(&sql).await.unwrap();
     }
+    // With the session's own rights, the probe would report a superuser.
+    superuser
+        .batch_execute(&format!("SET log_min_messages = fatal; {BOBS_TRIGGER}; RESET log_min_messages"))
+        .await
+        .unwrap();
 }
 
 /// `owners`: whose code must have run.

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::Generation;
 use super::database::Database;
-use super::run::{Run, Stop, all_return, number, on_all};
-use super::supervisor::{LOST_SLOT, Supervisor, Verdict};
+use super::run::{Run, Stop, all_return, number, on_all, rows};
+use super::supervisor::{LOST_SLOT, Supervisor, Verdict, end_abandoned};
 use crate::instance::{Instance, QueryError};
 
 /// The new shards have caught up if a mark arrives within this time.
@@ -27,6 +27,8 @@ const MARK: &str = "SELECT coalesce(min(sent), 0) FROM quartet.move_marks";
 const STREAMS: &str = "SELECT count(*) FROM quartet.move_marks";
 const SLOTS: &str =
     "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() AND wal_status <> 'lost'";
+const SENDERS: &str = "SELECT slot_name, pid FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid \
+    WHERE database = current_database() AND usename ^@ 'quartet move sender '";
 
 /// Tells a lag that shrinks from one that only varies.
 #[derive(Default)]
@@ -101,7 +103,8 @@ impl Run<'_> {
         Database { name, old, new, .. }: &mut Database,
     ) -> Result<Vec<(Verdict, String)>, Stop> {
         let mut slots = Vec::new();
-        for old in old {
+        let mut senders = Vec::new();
+        for old in &mut *old {
             let own = old.query(SLOTS).await?.concat();
             let wanted = new.len() * number::<usize>(&old.value(STREAMS).await?)?;
             if own.iter().filter(|slot| slot.starts_with("quartet_move_")).count() != wanted {
@@ -112,11 +115,14 @@ impl Run<'_> {
                 )));
             }
             slots.extend(own);
+            senders.push(rows::<2>(old, SENDERS).await?);
         }
 
         let mut unready = Vec::new();
+        let mut used_slots = Vec::new();
         for new in new {
             let finding = supervisor.check(new, name, &slots).await?;
+            used_slots.extend(finding.used_slots);
             let missing = match finding.tables.as_str() {
                 "" => String::new(),
                 tables => format!("Not copied yet in {name}: {tables}."),
@@ -136,6 +142,12 @@ impl Run<'_> {
                         self.new.name(new.target.shard)
                     )));
                 }
+            }
+        }
+
+        for (old, senders) in old.iter_mut().zip(senders) {
+            if let Some(statement) = end_abandoned(&senders, &used_slots) {
+                old.query(&statement).await?;
             }
         }
         Ok(unready)

@@ -27,6 +27,7 @@ pub(super) const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
 /// A preview reads about this much of each table to estimate the shares of the shards.
 const SAMPLE_BYTES: u64 = 8 << 20;
 pub(super) const INCOMPARABLE: &str = include_str!("incomparable.sql");
+pub(super) const PARENTS: &str = include_str!("parents.sql");
 const STRAY: &str = "SELECT format('Table %s is in the database postgres, which does not move. Drop it.', oid::regclass) \
     FROM pg_class WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quartet'";
 
@@ -41,7 +42,8 @@ pub(super) enum Purpose {
 fn replication_obstacles() -> String {
     let obstacles =
         include_str!("obstacles.sql").replace("{INCOMPARABLE}", INCOMPARABLE).replace("{KEYS}", KEYS);
-    format!("{obstacles};\n{}", unlogged::TOO_LARGE)
+    let roles = "WITH roles AS (SELECT oid, rolname AS name, false AS was_superuser FROM pg_roles),";
+    format!("{obstacles};\n{roles}\n{PARENTS};\n{}", unlogged::TOO_LARGE)
 }
 
 /// Queries for the obstacles in the functions of one owner's tables. They run that owner's code.

@@ -23,7 +23,7 @@
 //! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
 //! | `supervisor`, `progress` | for imports too: the health of the copy; the end of a phase that has stalled |
 //! | `roles`, `user_code`, `views` | for imports too: who runs users' code, and with which settings; materialized views |
-//! | `programs`, `restore`, `subscriptions`, `extensions` | other parts of the steps that an import uses, too |
+//! | `programs`, `restore`, `definers`, `subscriptions`, `extensions` | other parts of the steps that an import uses, too |
 //! | `preview` | reports what a move would do |
 //! | `import` | fills a new database from a server outside |
 
@@ -32,6 +32,7 @@ mod catch_up;
 mod check;
 mod compare;
 mod database;
+mod definers;
 mod driver;
 mod extensions;
 mod hold;

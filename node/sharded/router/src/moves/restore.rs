@@ -2,12 +2,13 @@
 //!
 //! `pg_restore` runs once for each series of entries that need the same role, in the order of the dump.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::INTERNAL_USER;
 use serde::Deserialize;
 
+use super::definers::{self, Lent};
 use super::programs::{copy_step, decoded, encoded, quoted};
 use super::roles::{self, Job};
 use super::run::{Run, Stop, typed_rows};
@@ -53,6 +54,7 @@ pub(super) struct Dump {
     needs: Vec<Need>,
     /// `CATALOG OID` of the [`TRIGGERS`].
     triggers: Vec<String>,
+    definers: Vec<definers::Trigger>,
 }
 
 /// A row of `restore.sql`.
@@ -76,6 +78,7 @@ pub(super) struct Restorer {
     helper: String,
     /// The quoted name of the owner, if it is a user.
     user: Option<String>,
+    lent: Lent,
 }
 
 /// The turn for a line of `pg_restore --list`: `ID; CATALOG OID KIND SCHEMA NAME OWNER`. Users choose all that is between kind and owner.
@@ -106,10 +109,14 @@ fn needs_of(triggers: &str) -> String {
 
 impl Dump {
     /// Describes how an import restores its file `move.dump`.
-    pub(super) fn of_source<'a>(roles: impl Iterator<Item = &'a str>, needs: Vec<Need>) -> Self {
+    pub(super) fn of_source<'a>(
+        roles: impl Iterator<Item = &'a str>,
+        needs: Vec<Need>,
+        definers: Vec<definers::Trigger>,
+    ) -> Self {
         let mut roles: Vec<_> = roles.map(str::to_owned).collect();
         roles.sort_by_key(|role| std::cmp::Reverse(role.len()));
-        Self { archive: String::new(), roles, needs, triggers: Vec::new() }
+        Self { archive: String::new(), roles, needs, triggers: Vec::new(), definers }
     }
 
     /// No role of the source is our superuser, whatever its name is.
@@ -123,7 +130,8 @@ impl Dump {
         let roles = old.query("SELECT rolname FROM pg_roles ORDER BY length(rolname) DESC").await?.concat();
         let needs = typed_rows(old, &needs_of(TRIGGERS)).await?;
         let triggers = format!("SELECT concat_ws(' ', tableoid, oid) FROM ({TRIGGERS}) AS triggers");
-        Ok(Self { archive, roles, needs, triggers: old.query(&triggers).await?.concat() })
+        let definers = typed_rows(old, &definers::triggers()).await?;
+        Ok(Self { archive, roles, needs, triggers: old.query(&triggers).await?.concat(), definers })
     }
 
     fn entry<'a>(&'a self, line: &'a str, inert: &[String]) -> Entry<'a> {
@@ -160,36 +168,51 @@ impl Dump {
 }
 
 impl Restorer {
-    pub(super) async fn create(admin: &mut Instance, owner: &str, number: usize) -> Result<Self, QueryError> {
+    /// The restorer for an owner. The first call creates it.
+    pub(super) async fn of<'a, 'b>(
+        all: &'a mut BTreeMap<&'b str, Self>,
+        admin: &mut Instance,
+        owner: &'b str,
+    ) -> Result<&'a mut Self, QueryError> {
+        let number = all.len();
+        Ok(match all.entry(owner) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(place) => place.insert(Self::create(admin, owner, number).await?),
+        })
+    }
+
+    async fn create(admin: &mut Instance, owner: &str, number: usize) -> Result<Self, QueryError> {
         let login = roles::create(admin, Job::Restorer, owner).await?;
         let user = roles::user_of(admin, owner).await?;
 
         let helper = escape_identifier(&format!("quartet move schemas {number}"));
         let member = user.clone().unwrap_or_else(|| escape_identifier(&login));
         admin.query(&format!("CREATE ROLE {helper}; GRANT {helper} TO {member}")).await?;
-        Ok(Self { login, helper, user })
+        Ok(Self { login, helper, user, lent: Lent::default() })
     }
 
     /// Meets the needs of this owner, as the dump names it. Returns the role that logs in.
     pub(super) async fn prepare(
-        &self,
+        &mut self,
         admin: &mut Instance,
         dump: &Dump,
         owner: &str,
     ) -> Result<&str, QueryError> {
         admin.query(&dump.grants(owner, &self.helper)).await?;
+        self.lent.lend(admin, &dump.definers, owner, &self.helper).await?;
         Ok(&self.login)
     }
 
-    pub(super) async fn dismiss(self, admin: &mut Instance) -> Result<(), QueryError> {
-        let Self { login, helper, user } = self;
+    pub(super) async fn dismiss(self, admin: &mut Instance, dump: &Dump) -> Result<(), Stop> {
+        let Self { login, helper, user, lent } = self;
         roles::forbid_login(admin, &login).await?;
 
         // A dump names no owner for some parts of types.
         if let Some(user) = user {
             admin.query(&format!("REASSIGN OWNED BY {} TO {user}", escape_identifier(&login))).await?;
         }
-        admin.query(&format!("DROP OWNED BY {helper}; DROP ROLE {helper}")).await.map(drop)
+        admin.query(&format!("DROP OWNED BY {helper}; DROP ROLE {helper}")).await?;
+        lent.give_back(admin, &dump.definers).await
     }
 }
 
@@ -210,18 +233,14 @@ impl Run<'_> {
             let Entry { turn, owner, .. } = series[0];
             let mut user = INTERNAL_USER;
             if turn == Turn::Unprivileged {
-                if !restorers.contains_key(owner) {
-                    let restorer = Restorer::create(admin, owner, restorers.len()).await?;
-                    restorers.insert(owner, restorer);
-                }
-                user = restorers[owner].prepare(admin, dump, owner).await?;
+                user = Restorer::of(&mut restorers, admin, owner).await?.prepare(admin, dump, owner).await?;
             }
             restore_entries(server, &target(admin, user, name).await?, &lines(series)).await?;
             self.clock.note_work();
         }
 
         for restorer in restorers.into_values() {
-            restorer.dismiss(admin).await?;
+            restorer.dismiss(admin, dump).await?;
         }
         Ok(())
     }
@@ -258,8 +277,13 @@ mod tests {
     #[test]
     fn no_name_makes_another_role_restore_an_expression() {
         let roles = ["quartet", "app", "bob"].map(String::from).into();
-        let dump =
-            Dump { archive: String::new(), roles, needs: Vec::new(), triggers: vec!["2620 17000".into()] };
+        let dump = Dump {
+            archive: String::new(),
+            roles,
+            needs: Vec::new(),
+            triggers: vec!["2620 17000".into()],
+            definers: Vec::new(),
+        };
         for (line, owner) in [
             ("7; 1259 16390 TABLE public t quartet app", "app"),
             ("7; 1259 16390 TABLE public t app bob", "bob"),

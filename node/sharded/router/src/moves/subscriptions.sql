@@ -13,6 +13,8 @@ WITH own AS (
 SELECT ARRAY(SELECT srrelid::regclass::text FROM pg_subscription_rel WHERE srsubstate <> 'r' ORDER BY 1) AS pending,
     EXISTS (SELECT FROM pg_subscription_rel WHERE srsubstate NOT IN ('s', 'r')) AS is_copying,
     ARRAY(SELECT format('pg_%s_sync_%s_%s', srsubid, srrelid, id) FROM pg_subscription_rel, server WHERE srsubstate = 'f') AS needed_slots,
+    ARRAY(SELECT CASE WHEN relid IS NULL THEN subname::text ELSE format('pg_%s_sync_%s_%s', subid, relid, id) END
+        FROM pg_stat_subscription, server WHERE subid IN (TABLE own) AND pid IS NOT NULL) AS used_slots,
     (SELECT string_agg(reached, ' ' ORDER BY reached) FROM workers) AS arrived,
     (SELECT coalesce(sum(apply_error_count + sync_error_count), 0) FROM pg_stat_subscription_stats WHERE subid IN (TABLE own)) AS errors,
     EXISTS (TABLE own EXCEPT SELECT subid FROM pg_stat_subscription WHERE relid IS NULL AND received_lsn IS NOT NULL) AS is_down

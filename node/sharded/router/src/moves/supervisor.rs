@@ -7,10 +7,13 @@
 //! - Errors that last.
 //! - A lost slot. PostgreSQL drops a table's slot before it commits that the table has caught up. After a crash in
 //!   between, it asks for the slot for ever, and counts no error. The table may lack changes, so the copy must start again.
+//! - The slots that have a worker. After a connection was closed only on our side, as by a NAT, its sender keeps the slot
+//!   until `wal_sender_timeout`, and no new worker can use it. The driver ends such a sender.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use postgres_protocol::escape::escape_literal;
 use serde::Deserialize;
 
 use super::progress::Clock;
@@ -44,6 +47,8 @@ pub(super) struct Finding {
     pub(super) verdict: Verdict,
     /// Some of the tables that are not ready. Empty if there are none.
     pub(super) tables: String,
+    /// The slots for which a worker runs.
+    pub(super) used_slots: Vec<String>,
 }
 
 pub(super) struct Supervisor<'a> {
@@ -70,6 +75,7 @@ struct State {
     is_copying: bool,
     /// The slots from which copied tables must catch up.
     needed_slots: Vec<String>,
+    used_slots: Vec<String>,
     /// The rows and the position that the workers for single tables have reached. None if they have nothing yet.
     arrived: Option<String>,
     errors: u64,
@@ -113,7 +119,7 @@ impl<'a> Supervisor<'a> {
         } else {
             Verdict::Joining
         };
-        Ok(Finding { verdict, tables: name_some(now.pending) })
+        Ok(Finding { verdict, tables: name_some(now.pending), used_slots: now.used_slots })
     }
 
     /// Returns whether the errors have lasted too long.
@@ -143,8 +149,25 @@ impl Receiver {
     }
 }
 
-/// `tables` must be sorted.
-fn name_some(mut tables: Vec<String>) -> String {
+/// The statement for the source that ends the senders without a worker, if there are any.
+///
+/// `senders`: the slot and the process ID of each. They must have been read before `used_slots`, so that none of them
+/// belongs to a worker that has started since.
+pub(super) fn end_abandoned(senders: &[[String; 2]], used_slots: &[String]) -> Option<String> {
+    let abandoned = senders.iter().filter(|[slot, _]| !used_slots.contains(slot));
+    let pairs: Vec<_> =
+        abandoned.map(|[slot, pid]| format!("({}, {})", escape_literal(slot), escape_literal(pid))).collect();
+    if pairs.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE (slot_name, active_pid) IN ({})",
+        pairs.join(", ")
+    ))
+}
+
+/// Lists the first few. Equal names must be next to each other.
+pub(super) fn name_some(mut tables: Vec<String>) -> String {
     tables.dedup();
     let more = if tables.len() > TABLES_NAMED { " and others" } else { "" };
     tables.truncate(TABLES_NAMED);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use quartet_client::import::{Difference, Phase};
 use quartet_client::rights::Access;
-use quartet_test_support::{random, sized};
+use quartet_test_support::{random, sized, until};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::Import;
@@ -30,6 +30,24 @@ const OWN_NAMES: [(&str, &str); 3] = [
          CREATE FUNCTION who() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN public.own_name(); END'",
     ),
 ];
+/// Only a superuser could have attached this function, and created the event trigger.
+const AUDIT: &str = "CREATE SCHEMA logs AUTHORIZATION viewer CREATE TABLE journal (id serial PRIMARY KEY); \
+    CREATE FUNCTION public.audit() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; \
+    REVOKE ALL ON FUNCTION public.audit FROM PUBLIC; ALTER FUNCTION public.audit OWNER TO viewer; \
+    CREATE TRIGGER audit BEFORE INSERT ON public.t0 FOR EACH ROW EXECUTE FUNCTION public.audit(); \
+    CREATE FUNCTION public.log_ddl() RETURNS event_trigger SECURITY DEFINER LANGUAGE plpgsql \
+    AS 'BEGIN INSERT INTO logs.journal DEFAULT VALUES; END'; ALTER FUNCTION public.log_ddl OWNER TO viewer; \
+    CREATE EVENT TRIGGER logged ON ddl_command_end EXECUTE FUNCTION public.log_ddl()";
+/// A table and those that refer to it: in its stream, in partitions, in another stream, and in none.
+const FAMILY: &str = "CREATE SCHEMA family AUTHORIZATION {MAIN}; SET ROLE {MAIN}; \
+    CREATE TABLE family.parent (id serial PRIMARY KEY); INSERT INTO family.parent VALUES (1); \
+    CREATE TABLE family.near (id int PRIMARY KEY REFERENCES family.parent); INSERT INTO family.near VALUES (1); \
+    CREATE TABLE family.split (id int PRIMARY KEY REFERENCES family.parent) PARTITION BY LIST (id); \
+    CREATE TABLE family.part PARTITION OF family.split DEFAULT; INSERT INTO family.split VALUES (1); \
+    CREATE TABLE family.keyless (id int REFERENCES family.parent); INSERT INTO family.keyless VALUES (1); \
+    CREATE TABLE family.far (id int PRIMARY KEY REFERENCES family.parent); INSERT INTO family.far VALUES (1); \
+    RESET ROLE; ALTER TABLE family.far OWNER TO viewer";
+const FOREIGN_KEYS: &str = "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'";
 const GRANTEES: [&str; 8] = ["{MAIN}", "web", "ann", "bob", "staff", "viewer", "service", "PUBLIC"];
 const OWNERS: [&str; 5] = ["{MAIN}", "{MAIN}", "ann", "viewer", "postgres"];
 const SETTINGS: [(&str, [&str; 2]); 10] = [
@@ -70,6 +88,8 @@ struct Case {
     /// The source's name for `app`.
     main: &'static str,
     bob: Access,
+    /// `postgres` owns a table, and so becomes `app`.
+    is_merged: bool,
     /// The roles whose rights cannot be the same here.
     special: BTreeSet<&'static str>,
     probes: Vec<Probe>,
@@ -89,7 +109,7 @@ impl Case {
         if bob != Access::Granted {
             special.insert("bob");
         }
-        Self { rng, main, bob, special, probes: probes.into() }
+        Self { rng, main, bob, is_merged: false, special, probes: probes.into() }
     }
 
     fn pick(&mut self, choices: &[&'static str]) -> &'static str {
@@ -110,6 +130,7 @@ impl Case {
         for number in 0..TABLES {
             // Most tables are those of the role that may get another name.
             let owner = if number < 2 { "{MAIN}" } else { self.pick(&OWNERS) };
+            self.is_merged |= owner == "postgres";
             let table = format!("public.t{number}");
             let security = self.pick(&["DISABLE", "ENABLE", "ENABLE", "ENABLE ROW LEVEL SECURITY, FORCE"]);
             let mut partitions = String::new();
@@ -162,6 +183,11 @@ impl Case {
             ));
             self.probe(owner, format!("SELECT public.f{number}()"));
         }
+
+        if self.is_merged {
+            self.special.extend(["app", "team"]);
+        }
+        all.extend([FAMILY, AUDIT].map(str::to_owned));
         all
     }
 
@@ -183,7 +209,11 @@ impl Case {
             "ROLE ALL",
         ]);
         let value = self.pick(&values);
-        match self.rng.u8(..30) {
+        let choice = self.rng.u8(..30);
+        if self.is_merged && group == "{MAIN}" && matches!(choice, 12 | 13 | 26) {
+            self.special.insert(member);
+        }
+        match choice {
             0..7 => format!("GRANT {privilege} ON public.t{number} TO {grantee}"),
             7 | 8 => format!("REVOKE {privilege} ON public.t{number} FROM {grantee} CASCADE"),
             9 => format!("GRANT SELECT ON SEQUENCE public.t{number}_id_seq TO {grantee}"),
@@ -228,10 +258,14 @@ impl Case {
     /// Whether a difference names the cause of another answer.
     fn explains(&self, difference: &Difference, user: &str, probe: &Probe) -> bool {
         let (kind, object) = difference.name.split_once('/').unwrap();
-        let role = if object == self.main { "app" } else { object };
+        let here =
+            |role| if role == self.main || self.is_merged && role == "postgres" { "app" } else { role };
+        let role = here(object);
         match kind {
             "setting" => object == probe.setting,
-            "access" | "row-security" | "privileges-of" | "role-name" => role == user || role == probe.owner,
+            "access" | "row-security" | "privileges-of" | "role-name" => {
+                role == user || role == here(probe.owner)
+            }
             _ => false,
         }
     }
@@ -256,6 +290,20 @@ async fn answer(session: &Client, sql: &str) -> Answer {
         .collect())
 }
 
+async fn truncate(import: &Import, superuser: &Client) {
+    let shown = session(&import.cluster, "app").await.query(FOREIGN_KEYS, &[]).await.unwrap();
+    assert!(shown.iter().any(|row| row.get::<_, &str>(0) == "near_id_fkey"));
+
+    let files = import.recorded("files").await;
+    let again = "TRUNCATE family.parent RESTART IDENTITY CASCADE; INSERT INTO family.parent VALUES (2)";
+    superuser.batch_execute(again).await.unwrap();
+    // Together with a grant on a column, new files would look like a change of its type.
+    until("the import has seen the new files", async || {
+        (import.recorded("files").await != files).then_some(())
+    })
+    .await;
+}
+
 async fn check(mut case: Case) {
     let mut import = Import::new("", 1).await;
     let superuser = import.as_superuser().await;
@@ -267,8 +315,10 @@ async fn check(mut case: Case) {
     case.run(&superuser, &before).await;
 
     import.set_users(&[("web", Access::Granted), ("ann", Access::Granted), ("bob", case.bob)]);
+    import.accept(&["tables/without-key", "role-name/postgres"]);
     import.cluster.start_all().await;
     import.until(|it| it.phase == Phase::Following).await;
+    truncate(&import, &superuser).await;
     let meanwhile: Vec<_> = (0..20).map(|_| case.change()).collect();
     case.run(&superuser, &meanwhile).await;
 
@@ -276,8 +326,15 @@ async fn check(mut case: Case) {
     assert_eq!(import.copies().await, 1, "{named:#?}");
     for Difference { name, .. } in named.iter().filter(|difference| difference.blocking) {
         let (kind, role) = name.split_once('/').unwrap();
-        assert!(kind == "role-name" || case.special.contains(role), "{named:#?}");
+        assert!(matches!(kind, "role-name" | "tables") || case.special.contains(role), "{named:#?}");
     }
+
+    import
+        .has_same_as(
+            case.main,
+            &format!("{FOREIGN_KEYS}; TABLE family.parent; TABLE family.split; TABLE family.keyless"),
+        )
+        .await;
 
     let mut different = 0;
     for user in ["app", "web", "ann", "bob"] {

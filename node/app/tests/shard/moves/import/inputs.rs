@@ -1,9 +1,9 @@
 //! What real applications have beside their rows.
 
-use quartet_client::import::{Difference, Phase};
+use quartet_client::import::Phase;
 use quartet_client::rights::Access;
 
-use super::{DATA, Import, rows};
+use super::{DATA, Import, names, rows};
 use crate::shard::cluster::connect_as;
 use crate::shard::users::session;
 
@@ -24,11 +24,6 @@ const STATEMENTS: [&str; 14] = [
     "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE NOT convalidated; SELECT tgenabled FROM pg_trigger WHERE tgname = 'add_one'",
     "INSERT INTO shop.stock VALUES (-2, 1)",
 ];
-
-fn names(differences: &[Difference], blocking: bool) -> Vec<&str> {
-    let chosen = differences.iter().filter(|difference| difference.blocking == blocking);
-    chosen.map(|difference| difference.name.as_str()).collect()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_behaves_as_before() {

@@ -73,17 +73,17 @@ impl Import<'_> {
         let query = |side| names.prelude(side) + include_str!("access.sql");
         let theirs: Vec<Rights> = self.ask_typed(&query(Side::Source)).await?;
         let ours: Vec<Rights> = typed_rows(&mut self.admin, &query(Side::Here)).await?;
-        Ok(compare(&theirs, &ours))
+        Ok(compare(&theirs, &ours, names))
     }
 }
 
-/// Objects that only one side has are named elsewhere.
-fn compare(theirs: &[Rights], ours: &[Rights]) -> Vec<Difference> {
-    let theirs: HashMap<_, _> = theirs.iter().map(|row| (&row.subject, &row.rights)).collect();
+/// Objects that only one side has are named elsewhere. Of two merged roles, each is compared with the one that we have.
+fn compare(theirs: &[Rights], ours: &[Rights], names: &Names) -> Vec<Difference> {
+    let ours: HashMap<_, _> = ours.iter().map(|row| (&row.subject, &row.rights)).collect();
     let mut found: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
 
-    for Rights { subject, rights: here } in ours {
-        let Some(there) = theirs.get(subject).copied().filter(|there| *there != here) else { continue };
+    for Rights { subject, rights: there } in theirs {
+        let Some(here) = ours.get(subject).copied().filter(|here| *here != there) else { continue };
         let Subject { actor, kind, object, guards_rows } = subject;
         let mut note = |effect, example| found.entry((actor, effect)).or_default().insert(example);
 
@@ -99,24 +99,25 @@ fn compare(theirs: &[Rights], ours: &[Rights]) -> Vec<Difference> {
             note(Effect::Harmless, format!("loses {} of {kind} {object}", joined(there.difference(here))));
         }
     }
-    found.into_iter().map(|((actor, effect), examples)| effect.difference(actor, &examples)).collect()
+    found.into_iter().map(|((actor, effect), examples)| effect.difference(actor, &examples, names)).collect()
 }
 
 impl Effect {
-    fn difference(self, actor: &str, examples: &BTreeSet<String>) -> Difference {
+    fn difference(self, actor: &str, examples: &BTreeSet<String>, names: &Names) -> Difference {
         let first: Vec<_> = examples.iter().take(EXAMPLES).map(String::as_str).collect();
         let mut list = first.join("; ");
         if examples.len() > EXAMPLES {
             list = format!("{list}; and {} more", examples.len() - EXAMPLES);
         }
 
+        let cause = match names.merged {
+            Some(old) if actor == names.owner => format!("because it takes the place of {old}"),
+            _ => "unless it has access: granted in spec.users".to_owned(),
+        };
         let (kind, message) = match self {
-            Self::MoreAccess => (
-                "access",
-                format!(
-                    "{actor} can do more than on the source, unless it has access: granted in spec.users. It {list}."
-                ),
-            ),
+            Self::MoreAccess => {
+                ("access", format!("{actor} can do more than on the source, {cause}. It {list}."))
+            }
             Self::OtherRows => (
                 "row-security",
                 format!("{actor}, and views and functions that it owns, see other rows of {list}."),

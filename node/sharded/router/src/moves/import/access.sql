@@ -37,7 +37,7 @@ SELECT name AS actor, kind, object, array_remove(rights, NULL) AS rights, guards
         SELECT privilege FROM unnest('{CONNECT,CREATE,TEMPORARY}'::text[]) AS privilege WHERE has_database_privilege(actors.oid, current_database(), privilege)
     ), false FROM database WHERE is_user
     UNION ALL SELECT 'role', groups.name, ARRAY[CASE WHEN pg_has_role(actors.oid, groups.oid, 'MEMBER') THEN 'membership' END], true
-    FROM (SELECT oid, name FROM roles UNION ALL SELECT oid, rolname FROM pg_roles WHERE rolname ~ '^pg_(?!database_owner)') AS groups
+    FROM (SELECT oid, name FROM roles WHERE NOT is_merged UNION ALL SELECT oid, rolname FROM pg_roles WHERE rolname ~ '^pg_(?!database_owner)') AS groups
     WHERE is_user
     UNION ALL SELECT 'rows', relations.oid::regclass::text,
         CASE WHEN bypasses OR NOT relforcerowsecurity AND pg_has_role(actors.oid, relowner, 'USAGE') THEN '{all rows}' ELSE ARRAY(

@@ -2,7 +2,10 @@
 --
 -- The view reads with the privileges of the import's user, and keeps the relations that the names had. The function
 -- changes the user, and its code cannot undo that. The rollback removes whatever the code has left in the session.
+--
+-- The query would see what an event trigger writes for this DDL. For a user who cannot turn them off, see `event_triggers.rs`.
 BEGIN;
+DO $$ BEGIN SET LOCAL session_replication_role = replica; EXCEPTION WHEN insufficient_privilege THEN NULL; END $$;
 CREATE TEMP VIEW quartet_query AS {QUERY};
 CREATE FUNCTION pg_temp.quartet_query() RETURNS SETOF pg_temp.quartet_query LANGUAGE sql SECURITY DEFINER AS 'TABLE pg_temp.quartet_query';
 DO $$
@@ -17,5 +20,6 @@ BEGIN
         EXECUTE format('GRANT SELECT ON pg_temp.quartet_query TO %1$s; ALTER FUNCTION pg_temp.quartet_query() OWNER TO %1$s', owner);
     END IF;
 END $$;
+DO $$ BEGIN SET LOCAL session_replication_role = origin; EXCEPTION WHEN insufficient_privilege THEN NULL; END $$;
 {STATEMENT};
 ROLLBACK

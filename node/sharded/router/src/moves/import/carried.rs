@@ -63,6 +63,13 @@ impl Import<'_> {
         Ok(Carried { has_changed, differences: differences.collect() })
     }
 
+    pub(super) async fn carry_memberships(&mut self, theirs: &[Fact]) -> Result<(), Stop> {
+        let of_roles = theirs.iter().filter(|fact| fact.is_carried && fact.kind == "role");
+        let grants: Vec<_> =
+            of_roles.map(|fact| fact.statement.clone()).filter(|sql| sql.starts_with("GRANT ")).collect();
+        self.attempt_all(&grants).await.map(drop)
+    }
+
     /// Undoes what an earlier copy has carried over, such as default privileges.
     pub(super) async fn undo_carried(&mut self, names: &Names) -> Result<(), Stop> {
         let ours = self.our_facts(names).await?.into_iter();

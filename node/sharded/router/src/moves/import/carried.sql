@@ -1,6 +1,8 @@
 -- What one side has beside its schema, as statements. It continues a WITH that defines `roles`. See `Fact` for the columns.
 grantees AS (
     SELECT oid, quote_ident(name) AS name FROM roles WHERE NOT is_limited UNION ALL SELECT 0, 'PUBLIC'
+), merged (absorbed, main) AS (
+    SELECT one.oid, other.oid FROM roles AS one JOIN roles AS other USING (name) WHERE one.is_merged AND NOT other.is_merged
 ), relations AS ({RELATIONS}), securables (class, oid, part, kind, path, schema, owner, acl, defaults) AS (
     SELECT tableoid, oid, 0, CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, oid::regclass::text, relnamespace, relowner, relacl,
         CASE relkind WHEN 'S' THEN 's' ELSE 'r' END FROM pg_class WHERE relacl IS NOT NULL AND relpersistence <> 't'
@@ -37,23 +39,28 @@ grantees AS (
     FROM pg_database, database WHERE datname = current_database()
 ), changes AS (
     SELECT acls.*, name, privilege, is_held, is_grantable FROM acls, LATERAL (
-        SELECT grantee, privilege_type AS privilege, bool_or(is_held) AS is_held, bool_or(is_held AND is_grantable) AS is_grantable FROM (
+        SELECT coalesce(main, grantee) AS grantee, privilege_type AS privilege, bool_or(is_held) AS is_held,
+            bool_or(is_held AND is_grantable) AS is_grantable FROM (
             SELECT *, true AS is_held FROM aclexplode(CASE WHEN cardinality(acl) > 0 THEN acl END)
             UNION ALL SELECT *, false FROM aclexplode(CASE WHEN cardinality(initial) > 0 THEN initial END)
-        ) AS entries GROUP BY 1, 2 HAVING bool_and(is_held) OR NOT bool_or(is_held) OR bool_or(is_held AND is_grantable)
+        ) AS entries LEFT JOIN merged ON absorbed = grantee
+        GROUP BY 1, 2 HAVING bool_and(is_held) OR NOT bool_or(is_held) OR bool_or(is_held AND is_grantable)
     ) AS entries JOIN grantees ON oid = grantee
-    WHERE NOT (skips_owner AND grantee = owner) AND privilege NOT IN ('CONNECT', 'TEMPORARY')
+    WHERE NOT (skips_owner AND grantee = coalesce((SELECT main FROM merged WHERE absorbed = owner), owner))
+    AND privilege NOT IN ('CONNECT', 'TEMPORARY')
     AND (privilege <> 'MAINTAIN' OR (SELECT source_version FROM database) >= 17)
 ), memberships (role, member, options) AS (
-    SELECT roleid, member, CASE WHEN (SELECT source_version FROM database) >= 16
+    SELECT coalesce(groups.main, roleid), coalesce(members.main, member), CASE WHEN (SELECT source_version FROM database) >= 16
         THEN format(' WITH ADMIN %s, INHERIT %s, SET %s', bool_or(admin_option)::text,
             bool_or((to_jsonb(pg_auth_members) ->> 'inherit_option')::boolean)::text, bool_or((to_jsonb(pg_auth_members) ->> 'set_option')::boolean)::text)
         WHEN bool_or(admin_option) THEN ' WITH ADMIN OPTION' END
-    FROM pg_auth_members GROUP BY 1, 2
+    FROM pg_auth_members LEFT JOIN merged AS groups ON groups.absorbed = roleid LEFT JOIN merged AS members ON members.absorbed = member
+    GROUP BY 1, 2
     -- Nobody is a superuser here. The rights of all owners come closest, for its sessions, views and functions.
+    -- A merged role does not get them, because the user's own code would have them, too.
     UNION ALL SELECT owner.oid, admin.oid, CASE WHEN (SELECT source_version FROM database) >= 16 THEN ' WITH ADMIN false, INHERIT true, SET true' END
     FROM roles AS admin, roles AS owner WHERE admin.was_superuser AND admin.is_actor AND owner.owns_objects AND admin.oid <> owner.oid
-    AND (NOT owner.was_superuser OR admin.name = (SELECT owner FROM database))
+    AND NOT admin.is_merged AND (NOT owner.was_superuser OR admin.name = (SELECT owner FROM database))
     AND NOT EXISTS (SELECT FROM pg_auth_members WHERE (roleid, member) IN ((owner.oid, admin.oid), (admin.oid, owner.oid)))
 ), comments AS (
     SELECT identity, description, CASE WHEN objsubid > 0 THEN 'column ' || identity
@@ -73,7 +80,7 @@ grantees AS (
         CASE WHEN rolsuper THEN 'SUPERUSER' END, CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
         CASE WHEN rolbypassrls THEN 'BYPASSRLS' END, CASE WHEN rolreplication AND rolname <> session_user THEN 'REPLICATION' END,
         'CONNECTION LIMIT ' || nullif(rolconnlimit, -1), 'VALID UNTIL ' || quote_literal(nullif(rolvaliduntil, 'infinity'))] END) AS attribute
-    WHERE attribute IS NOT NULL AND is_imported
+    WHERE attribute IS NOT NULL AND is_imported AND NOT is_merged
     -- The manager makes all users with `access: owner` members of their database's owner.
     UNION ALL SELECT 2, 'role', members.name, format('GRANT %I TO %I%s', groups.name, members.name, options),
         CASE WHEN NOT members.is_user OR groups.oid NOT IN (SELECT datdba FROM pg_database)
@@ -82,7 +89,7 @@ grantees AS (
         NOT members.is_limited
     FROM memberships JOIN roles AS groups ON groups.oid = role JOIN roles AS members ON members.oid = member
     -- Our other databases have roles of their own.
-    WHERE groups.is_imported OR members.is_imported
+    WHERE (groups.is_imported OR members.is_imported) AND groups.name <> members.name
     UNION ALL SELECT 3, 'owner', path, format('ALTER %s %s OWNER TO %I', kind, path, name), NULL, NOT is_limited FROM (
         SELECT tableoid, oid, 'SCHEMA', quote_ident(nspname), nspowner FROM pg_namespace
         WHERE nspname !~ '^(pg_|quartet$|information_schema$)' AND (nspname, nspowner) <> ('public', 10) AND oid NOT IN ({TRIGGER_SCHEMAS})
@@ -97,7 +104,8 @@ grantees AS (
         CASE WHEN is_held THEN grants ELSE revokes END
     FROM changes, format('%sREVOKE %s %s FROM %s CASCADE', prefix, privilege, target, name) AS revocation
     UNION ALL SELECT 5, 'policy', format('%I on %s', polname, relations.name),
-        format('ALTER POLICY %I ON %s TO %s', polname, relations.name, string_agg(grantee, ', ' ORDER BY grantee COLLATE "C")), NULL, true
+        format('ALTER POLICY %I ON %s TO %s', polname, relations.name,
+            string_agg(DISTINCT grantee COLLATE "C", ', ' ORDER BY grantee COLLATE "C")), NULL, true
     FROM pg_policy JOIN relations ON relations.oid = polrelid, unnest(polroles) AS role,
         quote_ident(coalesce((SELECT name FROM roles WHERE oid = role), pg_get_userbyid(role))) AS grantee
     WHERE role <> 0 GROUP BY polname, relations.name

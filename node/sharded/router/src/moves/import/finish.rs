@@ -52,6 +52,10 @@ impl Import<'_> {
         &mut self,
         comparisons: &mut Comparisons,
     ) -> Result<Option<String>, Stop> {
+        if let Some(why) = self.writing_event_triggers().await? {
+            return Ok(Some(why));
+        }
+
         let tables = self.tables().await?;
         let followed = self.admin.query(FOLLOWED).await?.concat();
         let late: Vec<_> = tables.iter().filter(|table| !followed.contains(&table.path)).collect();
@@ -69,7 +73,7 @@ impl Import<'_> {
         self.show(Phase::Comparing, String::new());
         self.copy_extension_tables().await?;
         for table in &late {
-            self.copy_table(table).await?;
+            self.copy_table(table).await?.map_err(Stop::Interrupted)?;
         }
         let source = self.source_state().await?;
         let different = self.compare_rest(comparisons, &source.senders).await?;

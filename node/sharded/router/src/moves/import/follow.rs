@@ -24,7 +24,7 @@ use crate::moves::catch_up::BYTES;
 use crate::moves::database::owners_of;
 use crate::moves::roles::Job;
 use crate::moves::run::{Stop, number};
-use crate::moves::supervisor::{LOST_SLOT, Supervisor, Verdict};
+use crate::moves::supervisor::{LOST_SLOT, Supervisor, Verdict, end_abandoned};
 use crate::moves::{user_code, views};
 
 pub(super) const SCHEMA_CHANGED: &str = "the source's schema has changed";
@@ -33,6 +33,9 @@ const COMPARED_LAG_MAX: Duration = Duration::from_secs(3);
 const POSITIONS_MAX: usize = 100_000;
 /// All subscriptions have applied the commits before this position of the source.
 pub(super) const RECEIVED: &str = "SELECT coalesce(min(coalesce(received_lsn - '0/0', 0)), 0) FROM pg_stat_subscription WHERE relid IS NULL";
+/// Takes back the change of `lenient.sql` for the keys whose tables a subscription truncates together, once both are copied.
+const SHOW_FOREIGN_KEYS: &str = "UPDATE pg_constraint SET contype = 'f' WHERE contype = 't' AND conparentid = 0 AND (conrelid, confrelid) IN ( \
+    SELECT child.srrelid, parent.srrelid FROM pg_subscription_rel AS child JOIN pg_subscription_rel AS parent USING (srsubid))";
 /// Notes for the status. A restart of the source ends the watchdog, but keeps the slots. For the second, see `unpublish.sql`.
 const ADVICE: &str = "SELECT 'Set max_slot_wal_keep_size on the source, in case it restarts while this database is down. ' \
     FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1' \
@@ -141,6 +144,10 @@ impl Import<'_> {
         }
 
         let finding = rounds.supervisor.check(&mut self.admin, &self.database, &source.slots).await?;
+        if let Some(statement) = end_abandoned(&source.connected, &finding.used_slots) {
+            self.list(&statement).await?;
+        }
+
         let is_copied = finding.tables.is_empty();
         let missing = if is_copied { String::new() } else { format!("Not copied yet: {}.", finding.tables) };
         match finding.verdict {
@@ -174,17 +181,6 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Fails the import, unless the subscription may have failed for a change of the schema since the last review.
-    async fn handle_failure(&mut self, missing: &str) -> Result<(), Stop> {
-        if self.review().await? != Schema::Same {
-            return self.start_again(SCHEMA_CHANGED).await;
-        }
-
-        let unknown = "The rows cannot be received or stored. The log of the primary says why.";
-        let why = self.find_invalid_text().await?.unwrap_or_else(|| unknown.into());
-        Err(Stop::Failed(format!("{why} {missing}")))
-    }
-
     /// Ends the phase `Copying` when the large tables are compared. Returns a message while one is not.
     async fn compare_copy(
         &mut self,
@@ -193,6 +189,7 @@ impl Import<'_> {
     ) -> Result<Option<String>, Stop> {
         let is_close = rounds.lag.duration() < COMPARED_LAG_MAX;
         if !rounds.is_analyzed {
+            self.change(SHOW_FOREIGN_KEYS).await?;
             self.analyze().await?;
             rounds.is_analyzed = true;
         }

@@ -7,7 +7,7 @@ use super::Import;
 use super::source::{CONNECTION, PSQL, SETTINGS};
 use crate::moves::database::Table;
 use crate::moves::extensions::{self, ExtensionTable};
-use crate::moves::programs::quoted;
+use crate::moves::programs::{quoted, run_with_text};
 use crate::moves::restore;
 use crate::moves::roles::{self, Job};
 use crate::moves::run::{Stop, typed_rows};
@@ -35,7 +35,9 @@ pub(super) struct ExtensionTables {
 
 impl Import<'_> {
     /// Replaces our rows of a table with those of the source. They go from one server to the other.
-    pub(super) async fn copy_table(&mut self, table: &Table) -> Result<(), Stop> {
+    ///
+    /// The inner error has the message of either server, without its details, which may show a whole row.
+    pub(super) async fn copy_table(&mut self, table: &Table) -> Result<Result<(), String>, Stop> {
         let path = &table.path;
         let columns = table.stored.join(", ");
         let select = format!("SELECT {columns} FROM ONLY {path}");
@@ -48,16 +50,16 @@ impl Import<'_> {
             [format!("DELETE FROM ONLY {path}"), format!("COPY {path} {listed} FROM STDIN")];
         // A pipe has the status of its last command.
         let command = format!(
-            "cat >move.sql; rm -f move.sent; ({PSQL} -f move.sql {CONNECTION} && touch move.sent) \
-             | {PSQL} -1 -c {} -c {} {login} && test -e move.sent",
+            "cat >move.sql; rm -f move.sent; ({PSQL} -v VERBOSITY=terse -f move.sql {CONNECTION} && touch move.sent) \
+             | {PSQL} -v VERBOSITY=terse -1 -c {} -c {} {login} && test -e move.sent",
             quoted(&delete),
             quoted(&receive)
         );
 
-        let clock = self.clock;
-        let copied = clock.during(self.on_source(&command, &format!("{SETTINGS}\n{send};"))).await;
+        let script = format!("{SETTINGS}\n{send};");
+        let copied = self.clock.during(run_with_text(&mut self.admin, &command, &script)).await;
         roles::forbid_login(&mut self.admin, &writer).await?;
-        copied.map(drop)
+        Ok(copied?.map(drop).map_err(|why| format!("Cannot copy the rows of {path} ({why}).")))
     }
 
     pub(super) async fn extension_tables(&mut self) -> Result<ExtensionTables, Stop> {

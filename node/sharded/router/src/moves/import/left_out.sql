@@ -1,21 +1,15 @@
 -- What the source has, and neither a dump of its schema nor logical replication brings here. See `LeftOut` for the columns.
-WITH relations AS ({RELATIONS}), unfollowed (name, why) AS (
-    SELECT name, 'It has no replica identity, so publishing it would make its updates fail' FROM relations
-    WHERE relkind = 'r' AND relpersistence = 'p' AND NOT identified
-    UNION ALL SELECT name, format('It has no key, and values of its column %I cannot be compared', min(attname::text))
-    FROM ({INCOMPARABLE}) AS columns JOIN relations USING (name) WHERE identified GROUP BY name
-)
-SELECT 'table' AS kind, name::text AS object, format('The changes of table %s cannot be followed. %s. If you accept this, it is copied after '
-    'finish, while the writers are stopped. A table is followed if it has a primary key, or comparable columns and REPLICA IDENTITY FULL.',
-    name, why) AS message, true AS blocking FROM unfollowed
-UNION ALL SELECT 'table', name::text, format('The unlogged table %s has more than 8 MiB. It is copied after finish, while the writers are stopped.',
-    name), false FROM relations WHERE relkind = 'r' AND relpersistence = 'u' AND pg_table_size(oid) > 8 << 20
+WITH relations AS ({RELATIONS})
+SELECT 'table' AS kind, name::text AS object, format('The unlogged table %s has more than 8 MiB. It is copied after finish, while the '
+    'writers are stopped.', name) AS message, false AS blocking FROM relations WHERE relkind = 'r' AND relpersistence = 'u' AND pg_table_size(oid) > 8 << 20
 UNION ALL SELECT 'table', name::text, format('Table %s has more than 8 MiB, and no key of numbers, text, UUIDs or dates. It is compared after '
     'finish, while the writers are stopped.', name), false FROM relations WHERE relkind = 'r' AND relpersistence = 'p'
 AND CASE WHEN oid NOT IN (SELECT indrelid FROM ({PLAIN_KEYS}) AS keys) THEN pg_table_size(oid) > 8 << 20 END
 UNION ALL SELECT 'materialized-view', name::text, format('The materialized view %s is refreshed after finish, while the writers are stopped. '
     'It then has current rows, not those of its last refresh on the source.', name), false FROM relations WHERE relkind = 'm' AND relispopulated
-UNION ALL SELECT 'database', 'large-objects', 'Large objects are not imported. Copy them afterwards with pg_dump --blobs.', true
+UNION ALL SELECT 'database', 'large-objects', 'Large objects are not imported. After the phase Done, run '
+    '`pg_dump --data-only --blobs --exclude-schema=''*'' --no-owner --no-privileges OLD_URI | psql -v ON_ERROR_STOP=1 NEW_URI`. '
+    'They then belong to the user in NEW_URI.', true
 WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
 UNION ALL SELECT 'user-mapping', format('%s on %s', usename, srvname), 'User mappings are not imported, because they have passwords.', false
 FROM pg_user_mappings

@@ -14,3 +14,10 @@ WHERE contype = 'n' AND NOT convalidated
 UNION ALL SELECT tgname, format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
     format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', tgrelid::regclass, CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END, tgname)
 FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND relkind = 'r' AND relnamespace <> 'quartet'::regnamespace
+-- A subscription checks no foreign key, except that it refuses to truncate a table without those that refer to it. These may be
+-- in another stream, in none, or not copied yet. So foreign keys get the other type, too.
+UNION ALL SELECT 'the foreign keys', format('UPDATE pg_constraint SET contype = ''t'' WHERE oid = ANY (%L)', array_agg(oid)),
+    'UPDATE pg_constraint SET contype = ''f'' WHERE contype = ''t'' AND confrelid <> 0'
+FROM pg_constraint WHERE contype = 'f'
+AND ARRAY[conrelid, confrelid] <@ ARRAY(SELECT oid FROM ({RELATIONS}) AS own WHERE relnamespace <> 'quartet'::regnamespace)
+HAVING count(*) > 0

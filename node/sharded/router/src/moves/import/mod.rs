@@ -20,9 +20,10 @@
 //! | `driver` | the order of the steps, and what follows a failure |
 //! | `source`, `target` | access to the source and its watchdog; closing, emptying and opening our database |
 //! | `prepare`, `follow`, `finish` | obstacles and the subscriptions; the copy and its progress; the end |
+//! | `event_triggers`, `failure` | an obstacle to reading the source; the cause of a subscription's errors |
 //! | `compare`, `changes` | the comparison of the rows; the log of those that it still needs |
 //! | `names`, `schema`, `late` | the source's roles; its schema; rows that no subscription brings |
-//! | `review` | carries over or names all else, by `definitions`, `carried`, `settings`, `objects` and `access` |
+//! | `review` | carries over or names all else, by `definitions`, `carried`, `settings`, `objects`, `keyless` and `access` |
 
 mod access;
 mod carried;
@@ -30,8 +31,11 @@ mod changes;
 mod compare;
 mod definitions;
 mod driver;
+mod event_triggers;
+mod failure;
 mod finish;
 mod follow;
+mod keyless;
 mod late;
 mod names;
 mod objects;

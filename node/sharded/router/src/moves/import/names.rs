@@ -1,8 +1,11 @@
 //! The source's roles and its database, and their names here.
 //!
-//! Each role keeps its name, its objects and its privileges, but can log in only if it is in `spec.users`. One role can get
-//! another name: if the source does not know the owner of our database, that user takes the place of the role with most
-//! tables. Two roles never become one, because each would gain the rights of the other.
+//! Each role keeps its name, its objects and its privileges, but can log in only if it is in `spec.users`. Two roles can get
+//! another name:
+//!
+//! - If the source does not know the owner of our database, that user takes the place of the role with most tables.
+//! - `postgres` cannot be a user, so nobody could migrate its tables. If it has some, it is *merged* into the owner. Each of
+//!   the two gains the rights of the other, and `access.rs` names that.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +26,11 @@ const OUR_ROLES: &str = "SELECT rolname AS name, rolcanlogin AS is_user, EXISTS 
 /// The beginnings of the names of PostgreSQL's roles, and of ours.
 const RESERVED: [&str; 7] =
     ["pg_", "quartet ", "quartet-console", "owner:", "readOnly:", "readWrite:", "granted:"];
+/// The administrator of most servers.
+const POSTGRES: &str = "postgres";
+/// More names that `spec.users` cannot have.
+const NO_USERS: [&str; 3] = [POSTGRES, "admin", "passwords"];
+const USER_BYTES_MAX: usize = 32;
 /// Code whose result may depend on the name of a role. `USER` is also a common name of tables, but then has quotes or a schema.
 const USES_NAME: &str = r#"\m(current_user|session_user|current_role|session_authorization|getpgusername|pg_has_role)\M|(?<![".])\muser\M"#;
 
@@ -36,6 +44,10 @@ struct SourceRole {
     can_log_in: bool,
     owns_database: bool,
     owns_objects: bool,
+    /// It owns more than schemas.
+    owns_code: bool,
+    /// The roles that have its rights, if it owns objects.
+    members: Vec<String>,
     tables: u64,
     /// The role owns views, or functions with `SECURITY DEFINER`.
     lends_rights: bool,
@@ -65,6 +77,8 @@ struct Listed<'a> {
     /// Statements can run with its rights.
     is_actor: bool,
     was_superuser: bool,
+    /// Another row has the same `name`, and stands for the user.
+    is_merged: bool,
     owns_objects: bool,
 }
 
@@ -81,6 +95,8 @@ pub(super) struct Names {
     pub(super) owner: String,
     /// The source's role that has the name of `owner` here, if it has another one there.
     pub(super) renamed: Option<String>,
+    /// The source's role whose objects and privileges `owner` gets in addition.
+    pub(super) merged: Option<&'static str>,
     database: String,
     source_version: u32,
 }
@@ -89,13 +105,34 @@ fn is_reserved(name: &str) -> bool {
     name == "quartet" || RESERVED.iter().any(|start| name.starts_with(start))
 }
 
+/// Whether `spec.users` allows this name.
+fn can_be_user(name: &str) -> bool {
+    let is_allowed =
+        |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "_-".contains(letter);
+    let has_form = name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name.chars().all(is_allowed)
+        && !name.ends_with(['_', '-']);
+    has_form && name.len() <= USER_BYTES_MAX && !NO_USERS.contains(&name) && !is_reserved(name)
+}
+
 impl Names {
     /// The name that a role of the source has here. None if it is not imported.
     pub(super) fn here<'a>(&'a self, there: &'a str) -> Option<&'a str> {
-        if self.renamed.as_deref() == Some(there) {
+        if self.replaced().any(|old| old == there) {
             return Some(&self.owner);
         }
         Some(there).filter(|name| !is_reserved(name))
+    }
+
+    /// The source's roles that have the name of the owner here, and another one there.
+    pub(super) fn replaced(&self) -> impl Iterator<Item = &str> {
+        [self.renamed.as_deref(), self.merged].into_iter().flatten()
+    }
+
+    /// Whether the merger gives the rights of one owner to code of another, which the copy runs.
+    pub(super) fn merges_code(&self) -> bool {
+        let merged = self.source.iter().filter(|role| self.here(&role.name) == Some(&self.owner));
+        merged.filter(|role| role.owns_code).count() > 1
     }
 
     /// The names on the source.
@@ -105,7 +142,8 @@ impl Names {
 
     /// The source's roles that can log in here, by their names here.
     pub(super) fn users(&self) -> impl Iterator<Item = &str> {
-        self.all().filter_map(|there| self.here(there)).filter(|name| self.is_user(name))
+        let unmerged = self.all().filter(|there| self.merged != Some(there));
+        unmerged.filter_map(|there| self.here(there)).filter(|name| self.is_user(name))
     }
 
     pub(super) fn owners_of_tables(&self) -> usize {
@@ -143,21 +181,25 @@ impl Names {
     pub(super) fn prelude(&self, side: Side) -> String {
         let imported = self.source.iter().filter_map(|role| {
             let name = self.here(&role.name)?;
+            let is_merged = self.merged == Some(&role.name);
+            let is_user = self.is_user(name) && !is_merged;
             Some(Listed {
                 there: &role.name,
                 name,
                 is_imported: true,
-                is_user: self.is_user(name),
+                is_user,
                 is_limited: self.is_limited(name),
-                is_actor: self.is_user(name) || role.lends_rights,
+                is_actor: is_user || role.lends_rights,
                 was_superuser: role.is_superuser,
+                is_merged,
                 owns_objects: role.owns_objects,
             })
         });
         let mut listed: Vec<_> = imported.collect();
 
         if matches!(side, Side::Here) {
-            let imported: BTreeMap<_, _> = listed.iter().map(|role| (role.name, role.is_actor)).collect();
+            let unmerged = listed.iter().filter(|role| !role.is_merged);
+            let imported: BTreeMap<_, _> = unmerged.map(|role| (role.name, role.is_actor)).collect();
             let own = self.ours.values().map(|OurRole { name, is_user, .. }| Listed {
                 there: name,
                 name,
@@ -171,7 +213,7 @@ impl Names {
 
         format!(
             "WITH roles AS (SELECT oid, listed.* FROM json_to_recordset({}) AS listed (there text, name text, is_imported bool, is_user bool, \
-             is_limited bool, is_actor bool, was_superuser bool, owns_objects bool) JOIN pg_roles ON rolname = there), \
+             is_limited bool, is_actor bool, was_superuser bool, is_merged bool, owns_objects bool) JOIN pg_roles ON rolname = there), \
              database (here, owner, source_version) AS (SELECT {}::text, {}::text, {}),\n",
             escape_literal(&serde_json::json!(listed).to_string()),
             escape_literal(&escape_identifier(&self.database)),
@@ -187,12 +229,24 @@ impl Names {
             let is_missing = self.here(&role.name).is_none_or(|name| !self.is_user(name));
             matters && is_missing && (role.can_log_in || role.is_superuser)
         });
-        missing.map(|SourceRole { name, .. }| {
+        missing.map(|SourceRole { name, members, tables, .. }| {
+            let start = format!("The role {name} cannot log in here. It keeps its objects and privileges.");
+            if can_be_user(name) {
+                let message = format!("{start} To use it, add it to spec.users with access: granted.");
+                return Difference::new("role", name, &message, false);
+            }
+
             let message = format!(
-                "The role {name} cannot log in here. It keeps its objects and privileges. To use it, add it to spec.users with \
-                 access: granted."
+                "{start} spec.users does not allow its name. To use its rights, run CREATE USER NAME IN ROLE {} on the source, \
+                 and add NAME to spec.users with access: granted.",
+                escape_identifier(name)
             );
-            Difference::new("role", name, &message, false)
+            let has_rights_here = |member: &SourceRole| {
+                let has_lost_them = member.is_superuser && self.merged == Some(&member.name);
+                members.contains(&member.name) && !has_lost_them && self.here(&member.name).is_some_and(|here| self.is_user(here))
+            };
+            let nobody_can_migrate = *tables > 0 && !self.source.iter().any(has_rights_here);
+            Difference::new("role", name, &message, nobody_can_migrate)
         })
     }
 }
@@ -207,6 +261,7 @@ impl Import<'_> {
             ours: ours.map(|role| (role.name.clone(), role)).collect(),
             owner: self.admin.value(DATABASE_OWNER).await?,
             renamed: None,
+            merged: None,
             database: self.database.clone(),
             source_version: self.source_version().await?,
         };
@@ -216,6 +271,11 @@ impl Import<'_> {
             let unlisted = owners.filter(|role| !names.is_user(&role.name));
             let first = unlisted.max_by_key(|role| (role.tables, role.owns_database, role.is_importer));
             names.renamed = first.map(|role| role.name.clone());
+        }
+
+        let has_tables = names.source.iter().any(|role| role.name == POSTGRES && role.tables > 0);
+        if has_tables && names.here(POSTGRES) != Some(&names.owner) && !names.is_user(POSTGRES) {
+            names.merged = Some(POSTGRES);
         }
         Ok(names)
     }
@@ -238,9 +298,10 @@ impl Import<'_> {
         let owner = &names.owner;
         let mut renamed = Vec::new();
         if let Some(old) = &names.renamed {
-            let why = format!(
-                "The role {old} has the name {owner} here. To keep its name, call the owner in spec.users {old}."
-            );
+            let mut why = format!("The role {old} has the name {owner} here.");
+            if can_be_user(old) {
+                why = format!("{why} To keep its name, call the owner in spec.users {old}.");
+            }
             renamed.push((old.as_str(), why));
         }
         for user in names.users().filter(|user| user != owner && names.ours[*user].acts_as_owner) {
@@ -260,6 +321,24 @@ impl Import<'_> {
             )
         };
         Ok(renamed.into_iter().map(difference).chain(names.missing_users()).collect())
+    }
+
+    pub(super) async fn difference_of_merger(&mut self, names: &Names) -> Result<Option<Difference>, Stop> {
+        let Some(old) = names.merged else { return Ok(None) };
+        let owner = &names.owner;
+        let code = if names.merges_code() {
+            " From the start of the copy, the views, functions and checks of each have the rights of both."
+        } else {
+            ""
+        };
+        let warning = self.warn_of_code(USES_NAME).await?;
+
+        let message = format!(
+            "The role {old} owns tables, but cannot be a user here. So {owner} gets its objects and privileges.{code}{} To keep \
+             the roles apart, give those tables another owner on the source.",
+            warning.as_deref().unwrap_or_default()
+        );
+        Ok(Some(Difference::new("role-name", old, &message, names.merges_code() || warning.is_some())))
     }
 
     pub(super) async fn difference_of_database_name(&mut self) -> Result<Option<Difference>, Stop> {

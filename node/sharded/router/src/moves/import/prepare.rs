@@ -10,10 +10,10 @@ use quartet_client::database::INTERNAL_USER;
 use quartet_client::import::Phase;
 
 use super::carried::Fact;
-use super::names::Names;
+use super::names::{Names, Side};
 use super::source::{CONNECTION, OPTIONS};
 use super::{CHECK_PAUSE, Import};
-use crate::moves::check::lacks_room;
+use crate::moves::check::{PARENTS, lacks_room};
 use crate::moves::publications;
 use crate::moves::roles::{self, Job};
 use crate::moves::run::{Stop, number, rows, typed_rows};
@@ -65,7 +65,8 @@ impl Import<'_> {
 
         let streams = self.streams().await?;
         let mut changes = publications::changes_for_receiving(&mut self.admin).await?;
-        changes.extend(typed_rows(&mut self.admin, include_str!("lenient.sql")).await?);
+        let lenient = self.sql(include_str!("lenient.sql"));
+        changes.extend(typed_rows(&mut self.admin, &lenient).await?);
         self.record.undo.clear();
         for change in changes {
             self.admin.query(&change.apply).await?;
@@ -88,12 +89,12 @@ impl Import<'_> {
         self.undo_carried(names).await?;
 
         self.create_roles(names).await?;
+        // The owner of a partition needs the rights of its parent's owner.
+        self.carry_memberships(facts).await?;
         self.record.refused = Box::pin(self.restore(names)).await?;
         self.copy_extension_tables().await?;
         Box::pin(self.carry_and_compare(names, facts)).await?;
-        if let Some(old) = &names.renamed
-            && names.is_free(old)
-        {
+        for old in names.replaced().filter(|old| names.is_free(old)) {
             self.attempt(&format!("DROP ROLE {}", escape_identifier(old))).await?;
         }
 
@@ -193,12 +194,16 @@ impl Import<'_> {
         if !found.iter().any(|obstacle| obstacle.contains("GRANT TEMPORARY")) {
             found.extend(self.inlined_functions().await?);
         }
+        if found.is_empty() {
+            found.extend(self.writing_event_triggers().await?);
+        }
         found.extend(self.try_replication().await?);
         let bytes = self.list("SELECT pg_database_size(current_database())").await?.concat();
         found.extend(lacks_room(self.request.volume_bytes, number(&bytes)?));
 
         let names = self.names().await?;
         found.extend(names.obstacles());
+        found.extend(self.list(&(names.prelude(Side::Source) + PARENTS)).await?);
         // One more worker starts the subscriptions, and one copies a table.
         let workers = names.owners_of_tables() + 2;
         if number::<usize>(&self.admin.value("SHOW max_worker_processes").await?)? < workers {
@@ -210,7 +215,10 @@ impl Import<'_> {
             found.push("The database has no owner. Add one to spec.users.".into());
         }
 
-        let left_out = self.left_out().await?;
+        let mut left_out = self.left_out().await?;
+        if names.merges_code() {
+            left_out.extend(self.difference_of_merger(&names).await?);
+        }
         found.extend(self.unaccepted(&left_out));
         if found.is_empty() {
             return Ok(names);

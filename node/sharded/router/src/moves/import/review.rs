@@ -34,8 +34,9 @@ struct LeftOut {
 /// When the next review is needed.
 pub(super) struct Reviews {
     catalogs: Catalogs,
-    /// The fingerprint that was taken before the last review.
+    /// The fingerprint and `import.accept` from before the last review.
     fingerprint: String,
+    accepted: Accepted,
     not_before: Instant,
 }
 
@@ -74,6 +75,7 @@ impl Import<'_> {
         Ok(Reviews {
             catalogs: self.catalogs().await?,
             fingerprint: String::new(),
+            accepted: Accepted::default(),
             not_before: Instant::now(),
         })
     }
@@ -85,13 +87,15 @@ impl Import<'_> {
         }
 
         let fingerprint = self.fingerprint(&reviews.catalogs).await?;
+        let accepted = self.mover.import_accepted();
         let clock = self.clock;
-        let schema = if fingerprint == reviews.fingerprint {
+        let schema = if fingerprint == reviews.fingerprint && accepted == reviews.accepted {
             Schema::Same
         } else {
             clock.beside(self.review()).await?
         };
         reviews.fingerprint = fingerprint;
+        reviews.accepted = accepted;
         reviews.not_before = Instant::now() + PAUSE_MAX.min(began.elapsed() * (PAUSE_FACTOR - 1));
         Ok(schema)
     }
@@ -136,6 +140,7 @@ impl Import<'_> {
         all.extend(self.bypassing_code().await?);
         let catalogs = self.catalogs().await?;
         all.extend(self.missing_objects(&catalogs).await?);
+        all.extend(self.difference_of_merger(names).await?);
         all.extend(self.differences_of_names(names).await?);
         all.extend(self.difference_of_database_name().await?);
         all.extend(self.differences_of_logins(names).await?);
@@ -151,7 +156,7 @@ impl Import<'_> {
     pub(super) async fn left_out(&mut self) -> Result<Vec<Difference>, Stop> {
         let found: Vec<LeftOut> = self.ask_typed(&self.sql(include_str!("left_out.sql"))).await?;
         let difference = |row: LeftOut| Difference::new(&row.kind, &row.object, &row.message, row.blocking);
-        Ok(found.into_iter().map(difference).collect())
+        Ok(self.unfollowed_tables().await?.into_iter().chain(found.into_iter().map(difference)).collect())
     }
 
     /// The owners whose code could bypass row security. The copy waits until they are accepted.

@@ -15,14 +15,19 @@ use super::carried::Fact;
 use super::definitions::Definition;
 use super::names::Names;
 use super::source::{CONNECTION, OPTIONS};
+use crate::moves::definers;
 use crate::moves::programs::{NEUTRAL_OPTIONS, copy_step, decoded, encoded, quoted};
 use crate::moves::restore::{
     self, Dump, EVENT_TRIGGERS, EXTENSIONS, Entry, INERT, NO_CATALOG, PUBLICATIONS, Restorer, SCHEMAS, Turn,
 };
-use crate::moves::run::Stop;
+use crate::moves::run::{Stop, rows};
+use crate::moves::supervisor::name_some;
 
 /// The publications that are left out, because they would also publish our own tables.
 const OF_ALL_TABLES: &str = "SELECT oid FROM pg_publication WHERE puballtables";
+/// Each table with its partitions and the tables that inherit from it.
+const CHILDREN: &str = "SELECT inhparent::regclass, inhrelid::regclass FROM pg_inherits JOIN pg_class ON oid = inhrelid \
+    WHERE relkind IN ('r', 'p', 'f') AND relpersistence <> 't' ORDER BY relname";
 /// The limit for a refusal's message. The record stores all of them.
 const ERROR_CHARS_MAX: usize = 300;
 
@@ -71,7 +76,8 @@ impl Import<'_> {
         let print = "pg_restore --no-comments --use-list=/dev/stdin --file=- move.dump";
         let text = self.on_source(print, &entries.join("\n")).await?;
 
-        let all = format!("{} {:?}\n{}", names.owner, names.renamed, stable_text(&text));
+        let merged = names.merged.unwrap_or_default();
+        let all = format!("{} {:?}{merged}\n{}", names.owner, names.renamed, stable_text(&text));
         let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(all));
         Ok(Dumped { digest, definitions, facts })
     }
@@ -79,7 +85,8 @@ impl Import<'_> {
     /// Restores `move.dump`. Returns the objects that our server has refused.
     pub(super) async fn restore(&mut self, names: &Names) -> Result<Vec<Difference>, Stop> {
         let needs = self.ask_typed(&restore::needs()).await?;
-        let dump = Dump::of_source(names.all(), needs);
+        let definers = self.ask_typed(&definers::triggers()).await?;
+        let dump = Dump::of_source(names.all(), needs, definers);
         let list = restore::list(&mut self.admin, "cat; pg_restore", "").await?;
         let inert = self.admin.query(INERT).await?.concat();
         let of_all_tables = self.list(OF_ALL_TABLES).await?;
@@ -89,7 +96,7 @@ impl Import<'_> {
         entries.sort_by_key(|entry| (entry.turn != Turn::First, entry.turn == Turn::Last));
 
         // Policies name the role as the source does, until their roles are carried over.
-        if let Some(old) = &names.renamed {
+        for old in names.replaced() {
             self.attempt(&format!("CREATE ROLE {}", escape_identifier(old))).await?;
         }
 
@@ -101,11 +108,8 @@ impl Import<'_> {
             let login = if turn == Turn::Unprivileged {
                 // Entries without an owner, and those of `pg_database_owner`, go to the owner of our database.
                 let here = names.here(owner).unwrap_or(&names.owner);
-                if !restorers.contains_key(here) {
-                    let restorer = Restorer::create(admin, here, restorers.len()).await?;
-                    restorers.insert(here, restorer);
-                }
-                let login = restorers[here].prepare(admin, &dump, owner).await?;
+                let login =
+                    Restorer::of(&mut restorers, admin, here).await?.prepare(admin, &dump, owner).await?;
                 format!("--role={} {}", quoted(here), restore::target(admin, login, &self.database).await?)
             } else {
                 restore::target(admin, INTERNAL_USER, &self.database).await?
@@ -115,12 +119,33 @@ impl Import<'_> {
         }
 
         for restorer in restorers.into_values() {
-            restorer.dismiss(&mut self.admin).await?;
+            restorer.dismiss(&mut self.admin, &dump).await?;
         }
         let own_extensions = "UPDATE pg_extension SET extowner = datdba FROM pg_database \
             WHERE datname = current_database() AND extname <> 'plpgsql'";
         self.admin.query(own_extensions).await?;
-        self.name_refusals(&refusals).await
+
+        let mut refused = self.name_refusals(&refusals).await?;
+        if !refused.is_empty() {
+            refused.extend(self.incomplete_parents().await?);
+        }
+        Ok(refused)
+    }
+
+    /// A refused partition or inheriting table also takes its rows from another table.
+    async fn incomplete_parents(&mut self) -> Result<Vec<Difference>, Stop> {
+        let ours: HashSet<_> = rows::<2>(&mut self.admin, CHILDREN).await?.into_iter().collect();
+        let mut lacking: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for [parent, child] in self.ask::<2>(CHILDREN).await?.into_iter().filter(|pair| !ours.contains(pair))
+        {
+            lacking.entry(parent).or_default().push(child);
+        }
+
+        let difference = |(parent, children): (String, Vec<String>)| {
+            let message = format!("Queries of {parent} will lack the rows of {}.", name_some(children));
+            Difference::new("rows", &parent, &message, true)
+        };
+        Ok(lacking.into_iter().map(difference).collect())
     }
 
     async fn rehearse(&mut self, login: &str, entries: &[Entry<'_>]) -> Result<Vec<Refusal>, Stop> {

@@ -133,7 +133,9 @@ impl Sides {
         let mut wanted = BTreeMap::new();
         for Stored { role, name, value, .. } in &self.their_stored {
             let here = role.as_deref().map(|there| names.here(there).map(str::to_owned));
-            if here != Some(None) {
+            // The owner's sessions keep the settings that they have on the source.
+            let is_merged = role.is_some() && role.as_deref() == names.merged;
+            if here != Some(None) && !is_merged {
                 wanted.insert(Key { role: here.flatten(), name: name.clone() }, value.clone());
             }
         }

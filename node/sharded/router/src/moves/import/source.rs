@@ -63,6 +63,8 @@ pub(super) struct SourceState {
     pub(super) kept_from: Option<u64>,
     /// The names of the import's slots.
     pub(super) slots: Vec<String>,
+    /// The slot and the process ID of each sender.
+    pub(super) connected: Vec<[String; 2]>,
     /// The publications that have a slot with their name.
     pub(super) published: Vec<String>,
     /// A digest of the processes that send changes, and of their publications.

@@ -3,6 +3,7 @@
 WITH relations AS (SELECT * FROM ({RELATIONS}) AS own WHERE relkind <> 'v')
 SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn - '0/0') FROM {SLOTS}) AS kept_from,
     ARRAY(SELECT slot_name FROM {SLOTS}) AS slots,
+    ARRAY(SELECT ARRAY[slot_name::text, active_pid::text] FROM {SLOTS} AND active_pid IN (SELECT pid FROM pg_stat_replication)) AS connected,
     ARRAY(SELECT pubname FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE restart_lsn IS NOT NULL) AS published,
     md5(concat_ws(' ', pg_postmaster_start_time(),
         (SELECT array_agg(active_pid ORDER BY slot_name) FROM pg_replication_slots WHERE slot_name ~ '^{STREAMS}$'),

@@ -121,7 +121,7 @@ impl Import<'_> {
     }
 
     /// Runs the statements that a query returns, each in its own transaction.
-    async fn change_each(&mut self, query: &str) -> Result<(), QueryError> {
+    pub(super) async fn change_each(&mut self, query: &str) -> Result<(), QueryError> {
         for statement in self.admin.query(query).await?.concat() {
             self.change(&statement).await?;
         }
