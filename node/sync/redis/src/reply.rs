@@ -71,6 +71,11 @@ impl Reply {
         Self::Error(format!("ERR {message}"))
     }
 
+    /// A refusal that no client may overlook or retry. phpredis turns `ERR` into `false`, and throws for an unknown code.
+    pub fn unsupported(message: impl Display) -> Self {
+        Self::Error(format!("UNSUPPORTED {message}"))
+    }
+
     pub fn syntax_error() -> Self {
         Self::error("syntax error")
     }

@@ -106,7 +106,7 @@ impl Run {
         }
         let (steps, combine) = command.split(arguments)?;
         if steps.iter().any(|step| Some(step.key()) != self.key.as_deref()) {
-            return Err(Reply::error("a script can use only the key KEYS[1]"));
+            return Err(Reply::unsupported("a script can use only the key KEYS[1]"));
         }
         let mut slot = self.slot.borrow_mut();
         if slot.value.is_none() && (!command.writes || command.name.starts_with("get")) {

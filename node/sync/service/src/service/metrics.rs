@@ -22,12 +22,13 @@ type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
 type OfPartition = Family<[(&'static str, u16); 1], Gauge>;
 
 /// The first word of an error. Scripts can return any, so all others count as `other`.
-const REDIS_CODES: [&str; 11] = [
+const REDIS_CODES: [&str; 12] = [
     "ERR",
     "WRONGTYPE",
     "OOM",
     "TRYAGAIN",
     "NOSCRIPT",
+    "UNSUPPORTED",
     "EXECABORT",
     "NOAUTH",
     "WRONGPASS",

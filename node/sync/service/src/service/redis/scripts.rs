@@ -79,7 +79,7 @@ impl Scripts {
             .split_at_checked(count)
             .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))?;
         if count > 1 {
-            return Err(Reply::error(format!("a script may have at most one key, not {count}")));
+            return Err(Reply::unsupported(format!("a script may have at most one key, not {count}")));
         }
 
         let source = if command.name == "eval" {
