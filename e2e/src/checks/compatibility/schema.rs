@@ -77,7 +77,7 @@ fn inner<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
     text.strip_prefix(start)?.strip_suffix(end)
 }
 
-/// Defaults may only get new fields, and a higher limit of memory.
+/// Defaults may only get new fields.
 pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut Vec<String>) {
     if let Some(fields) = old.as_object().filter(|_| new.is_object()) {
         for (name, value) in fields {
@@ -86,10 +86,7 @@ pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut 
         return;
     }
 
-    let mebibytes = |value: &Value| value.as_str()?.strip_suffix("Mi")?.parse::<u64>().ok();
-    let is_higher_limit = path.ends_with(".limits.memory")
-        && mebibytes(old).zip(mebibytes(new)).is_some_and(|(old, new)| new > old);
-    if old != new && !is_higher_limit {
+    if old != new {
         breaks.push(format!("{path}: the default was {old}, and is {new}"));
     }
 }
@@ -123,7 +120,6 @@ mod tests {
     #[test]
     fn a_schema_may_accept_more_but_not_less() {
         let rule = |rule: &str| json!({"x-kubernetes-validations": [{"rule": rule}]});
-        let limit = |memory: &str| json!({"default": {"limits": {"memory": memory}}});
         for (narrow, wide) in [
             (json!({"properties": {}}), json!({"properties": {"a": {}}})),
             (json!({"required": ["a"]}), json!({})),
@@ -137,7 +133,6 @@ mod tests {
             (rule("a"), rule("b || a")),
             (rule("self.matches('^a$')"), rule("self.matches('^(a|b)$')")),
             (rule("self.lowerAscii() in ['a']"), rule("self.lowerAscii() in ['a', 'b']")),
-            (limit("64Mi"), limit("128Mi")),
             (json!({"default": {"a": 1}}), json!({"default": {"a": 1, "b": 2}})),
             (rule("self > 1"), json!({})),
         ] {
