@@ -15,7 +15,10 @@ const NAMES: &[(Area, &[&str])] = &[
     (Area::Galera, &["galera"]),
     (Area::Sharded, &["sharded", "tests/shard/", "tests/sql_"]),
     (Area::Storage, &["storage_cluster", "storagecluster", "node/storage/", "tests/s3/"]),
-    (Area::Sync, &["sync_cluster", "synccluster", "node/sync/", "tests/redis/", "tests/sqs/"]),
+    (
+        Area::Sync,
+        &["sync_cluster", "synccluster", "node/sync/", "tests/redis/", "tests/sqs/", "applications/sync"],
+    ),
 ];
 
 impl Area {

@@ -183,6 +183,10 @@ mod tests {
         assert_eq!(matching("chart").unwrap(), ["chart-defaults"]);
         assert_eq!(matching("compatibility").unwrap(), ["compatibility"]);
         assert!(matching("move-tests").unwrap().contains(&"move-tests/import"));
+        assert_eq!(
+            matching("applications").unwrap(),
+            ["applications/sync", "applications/galera", "applications/sharded"]
+        );
         assert!(matching("no-such").is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! `cargo e2e test --turn`: chooses the tests whose turn it is at a commit.
 //!
 //! 1. The tests of the kinds that the latest commits changed fill the first part of the budget. The *core* tests, of
-//!    kills and access, come first, and among those the tests of the latest change.
+//!    kills, access and applications, come first, and among those the tests of the latest change.
 //! 2. The other tests fill the rest, in their long form. Each commit starts at another place in their list.
 //!
 //! Only the history and the recorded durations decide, so the same commit always gets the same tests.

@@ -8,7 +8,7 @@ pub struct Group {
     /// The name of the check with the feature `long`.
     pub long: &'static str,
     pub area: Area,
-    /// Whether it tests kills or access.
+    /// Whether it tests kills, access or applications.
     pub is_core: bool,
     /// A test belongs to the group with the longest prefix of `TARGET::TEST`.
     prefixes: &'static [&'static str],
@@ -52,6 +52,10 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "server-tests/sql-sessions" = Sharded: "sql_sessions::";
     "server-tests/sql-tools" = Sharded: "sql_tools::";
 
+    "applications/sync" = Sync, core: "servers::applications::sync::";
+    "applications/galera" = Galera, core: "servers::applications::galera::";
+    "applications/sharded" = Sharded, core: "servers::applications::sharded::", "sql_tools::django::", "sql_tools::sqlalchemy::";
+
     "mariadb-tests/others" = Galera: "servers::galera::", "sql_scripts::";
     "mariadb-tests/access" = Galera, core: "servers::galera::privileges::", "servers::galera::rights::";
     "mariadb-tests/ddl" = Galera: "servers::galera::corpus::";
@@ -94,6 +98,10 @@ impl Group {
 
     pub fn is_unit(&self) -> bool {
         self.prefixes.is_empty()
+    }
+
+    pub(super) fn is_of_applications(&self) -> bool {
+        self.long.starts_with("applications/")
     }
 
     pub fn shortest(&self) -> &'static str {

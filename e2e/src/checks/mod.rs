@@ -2,6 +2,7 @@
 
 mod compatibility;
 pub mod groups;
+mod release;
 mod unit;
 
 use std::time::{Duration, Instant};
@@ -36,17 +37,18 @@ pub const IN_TURN: &[&str] = &["clients", "console-pages"];
 /// All checks, with each group of tests in both forms.
 pub fn all() -> impl Iterator<Item = &'static str> {
     let groups: Vec<_> = groups::all().flat_map(|group| [group.short, Some(group.long)]).flatten().collect();
-    [FIRST, &groups, LOCAL, BACKGROUND].concat().into_iter()
+    [FIRST, &groups, &[release::NAME], LOCAL, BACKGROUND].concat().into_iter()
 }
 
 /// Adds what this check installs.
 pub fn add_needs(name: &str, needs: &mut ForTests) {
+    let is_group = groups::WITH_SERVERS.iter().any(|group| group.long == name || group.short == Some(name));
     match name {
         "chart" => needs.tools.push(tools::Need::Only("helm")),
         "workflows" => needs.tools.push(tools::Need::Only("actionlint")),
         "clients" => needs.tools.push(tools::Need::Clients),
         "console-pages" => needs.packages.extend([packages::BROWSER, packages::POSTGRES].concat()),
-        _ if groups::WITH_SERVERS.iter().any(|group| group.long == name || group.short == Some(name)) => {
+        _ if is_group || name == release::NAME => {
             needs.tools.extend(unit::TOOLS);
             needs.packages.extend(packages::SERVER_TESTS.concat());
         }
@@ -63,7 +65,7 @@ pub struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Runs the quick checks and the unit tests.
+    /// Runs the quick checks and the tests that cargo builds.
     pub async fn first(self) -> Vec<Outcome> {
         if let Err(error) = packages::install(self.paths, packages::COMPILERS).await {
             self.progress.note(&format!("{error:#}"));
@@ -73,7 +75,7 @@ impl Checks<'_> {
         {
             self.progress.note(&format!("rustup: {error:#}"));
         }
-        [self.run(FIRST).await, Box::pin(unit::run(self)).await].concat()
+        [self.run(FIRST).await, Box::pin(unit::run(self)).await, self.run(&[release::NAME]).await].concat()
     }
 
     /// Runs those of these checks that were chosen.
@@ -106,6 +108,7 @@ impl Checks<'_> {
             }
             "workflows" => return workflows(paths, progress).await,
             "compatibility" => return compatibility::check(paths, profile).await,
+            release::NAME => return Box::pin(release::check(self)).await,
             "format" => (cargo, "fmt --all --check"),
             "lints" => {
                 (cargo, "clippy --workspace --all-targets --features=long --keep-going -- -D warnings")

@@ -21,13 +21,23 @@ pub(super) const TOOLS: &[tools::Need] = &[tools::Need::Only("helm")];
 const SLOW_SECONDS: u64 = 20;
 const PANIC_LINES: usize = 60;
 
-struct TestProgram {
+pub(super) struct TestProgram {
     path: PathBuf,
     /// The folder of its package.
     package: PathBuf,
-    target: String,
+    pub(super) target: String,
     /// Whether `cargo test` runs it.
     is_unit: bool,
+}
+
+impl TestProgram {
+    /// Runs these of its tests.
+    pub(super) fn command(&self, tests: &[String]) -> Result<Command> {
+        let program = Command::new(&self.path).dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+        // Only the end of the log is shown, and a backtrace would push the message out of it.
+        let program = program.arg("--exact").args(tests).env("RUST_BACKTRACE", "0");
+        Ok(program.without_leftovers()?.deadline(DEADLINE))
+    }
 }
 
 /// Runs one group after the other: on an overloaded machine, leases expire.
@@ -41,7 +51,8 @@ pub(super) async fn run(checks: Checks<'_>) -> Vec<Outcome> {
         }
 
         let mut programs = Vec::new();
-        let built = async { Box::pin(build(checks, &chosen, is_long)).await.map(|built| programs = built) };
+        let groups: Vec<_> = chosen.iter().map(|(_, group)| *group).collect();
+        let built = async { Box::pin(build(checks, &groups, is_long)).await.map(|built| programs = built) };
         outcomes.push(one(build_name, built).await);
         for (name, group) in chosen {
             outcomes.push(one(name, Box::pin(run_group(checks, name, group, &programs))).await);
@@ -51,14 +62,14 @@ pub(super) async fn run(checks: Checks<'_>) -> Vec<Outcome> {
 }
 
 /// Builds only what these groups need, and installs their servers. There are no doc tests.
-async fn build(checks: Checks<'_>, chosen: &[(&str, &Group)], is_long: bool) -> Result<Vec<TestProgram>> {
+pub(super) async fn build(checks: Checks<'_>, chosen: &[&Group], is_long: bool) -> Result<Vec<TestProgram>> {
     let mut programs = Vec::new();
     // In two runs, because cargo ignores `--test` beside `--tests`.
-    if chosen.iter().any(|(_, group)| group.is_unit()) {
+    if chosen.iter().any(|group| group.is_unit()) {
         programs.extend(compile(checks.paths, &["--tests".to_owned()].into(), is_long).await?);
     }
 
-    let targets = chosen.iter().flat_map(|(_, group)| group.targets());
+    let targets = chosen.iter().flat_map(|group| group.targets());
     let selection: BTreeSet<_> = targets.map(|target| format!("--test={target}")).collect();
     if !selection.is_empty() {
         install_servers(checks).await?;
@@ -103,8 +114,11 @@ fn test_programs(messages: &str) -> Vec<TestProgram> {
     programs
 }
 
-/// All programs run, even if one fails.
-async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[TestProgram]) -> Result<()> {
+/// The programs that have tests of this group, each with these tests.
+pub(super) async fn tests_of<'a>(
+    group: &Group,
+    programs: &'a [TestProgram],
+) -> Result<Vec<(&'a TestProgram, Vec<String>)>> {
     let mut chosen = Vec::new();
     for program in programs.iter().filter(|program| program.is_unit == group.is_unit()) {
         let listed = Command::new(&program.path).arg("--list").text().await?;
@@ -119,6 +133,12 @@ async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[Te
         }
     }
     ensure!(!chosen.is_empty(), "no tests were built");
+    Ok(chosen)
+}
+
+/// All programs run, even if one fails.
+async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[TestProgram]) -> Result<()> {
+    let chosen = tests_of(group, programs).await?;
 
     // Some unit tests mostly wait, so a second program keeps the cores busy.
     let at_once = if group.is_unit() { 2 } else { 1 };
@@ -141,12 +161,8 @@ async fn run_program(
     let log = checks.paths.logs().join(format!("check-{check}/{file}.log"));
     let _ = std::fs::remove_file(&log);
 
-    let test = Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
-    // Only the end of the log is shown, and a backtrace would push the message out of it.
-    let test = test.arg("--exact").args(tests).env("RUST_BACKTRACE", "0").without_leftovers()?;
-
     let began = Instant::now();
-    let result = test.deadline(DEADLINE).with_progress(&log).await;
+    let result = program.command(&tests)?.with_progress(&log).await;
     if began.elapsed().as_secs() >= SLOW_SECONDS {
         checks.progress.took(began, &file);
     }

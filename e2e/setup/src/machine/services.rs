@@ -12,11 +12,12 @@ pub const NO_START: &str = "QUARTET_NO_SERVICES";
 /// Debian's packages ask this program before they start a service. The exit code 101 forbids it.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// Packages and their services.
-const SERVERS: [(&str, &str); 4] = [
+const SERVERS: [(&str, &str); 5] = [
     ("postgresql", "postgresql"),
     ("pgbackrest", "pgbackrest"),
     ("mariadb-server", "mariadb"),
     ("prometheus", "prometheus"),
+    ("php-cli", "phpsessionclean.timer"),
 ];
 
 /// Runs the installation of `packages`. Services that the machine has already are left alone.
