@@ -99,3 +99,45 @@ fn has(names: &[String], wanted: &str) -> bool {
 fn lacks(names: &[String], wanted: &str) -> bool {
     names.iter().all(|name| name.is_ascii()) && !has(names, wanted)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::Filling::{Ordered, Volatile};
+    use super::*;
+    use crate::schema::tokens::Quoting;
+
+    #[test]
+    fn only_the_changes_that_run_can_fill_a_column() {
+        let table = Definition {
+            has_primary_key: false,
+            columns: vec!["u".into(), "Id".into()],
+            keys: vec!["k".into()],
+        };
+        for (text, wanted) in [
+            ("TABLE t ADD COLUMN IF NOT EXISTS u UUID DEFAULT UUID()", None),
+            ("TABLE t ADD IF NOT EXISTS `U` UUID DEFAULT UUID(), ADD n INT AFTER u", None),
+            ("TABLE t ADD IF NOT EXISTS (n DECIMAL(4, 2), u UUID DEFAULT UUID())", None),
+            ("TABLE t ADD IF NOT EXISTS u UUID, ALTER u SET DEFAULT UUID()", None),
+            ("TABLE t ADD IF NOT EXISTS id SERIAL, MODIFY IF EXISTS n SERIAL", None),
+            ("TABLE t CHANGE COLUMN IF EXISTS n m SERIAL", None),
+            ("IGNORE TABLE t ADD UNIQUE KEY IF NOT EXISTS k (u), DROP IF EXISTS n", None),
+            ("TABLE t ADD IF NOT EXISTS v UUID DEFAULT UUID()", Some(Volatile)),
+            ("TABLE t ADD IF NOT EXISTS (u INT, v UUID DEFAULT UUID())", Some(Volatile)),
+            ("TABLE t ADD IF NOT EXISTS u INT, ADD v UUID DEFAULT UUID()", Some(Volatile)),
+            ("TABLE u ADD IF NOT EXISTS u.v UUID DEFAULT UUID()", Some(Volatile)),
+            ("TABLE t DROP u, ADD IF NOT EXISTS u UUID DEFAULT UUID()", Some(Volatile)),
+            ("TABLE t RENAME COLUMN u TO v, ADD IF NOT EXISTS u UUID DEFAULT UUID()", Some(Volatile)),
+            ("IGNORE TABLE t ADD IF NOT EXISTS u INT UNIQUE", Some(Ordered)),
+            ("IGNORE TABLE t ADD IF NOT EXISTS u INT PARTITION BY HASH (id)", Some(Ordered)),
+            ("TABLE t MODIFY IF EXISTS id SERIAL", Some(Ordered)),
+            ("TABLE t ADD n INT, MODIFY IF EXISTS n SERIAL", Some(Ordered)),
+            ("IGNORE TABLE t ADD UNIQUE IF NOT EXISTS other (u)", Some(Ordered)),
+            ("IGNORE TABLE t DROP KEY k, ADD UNIQUE IF NOT EXISTS k (id)", Some(Ordered)),
+        ] {
+            let text = format!("ALTER {text}");
+            let quoting = Quoting { backslash_escapes: true, double_quotes_name: false };
+            let run = Statement::parse(text.as_bytes(), quoting).without_skipped(&table);
+            assert_eq!(run.and_then(|run| run.filling()), wanted, "{text}");
+        }
+    }
+}
