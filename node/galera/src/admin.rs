@@ -62,6 +62,7 @@ async fn member(
     let mut report = Report::default();
     report.full = FullReport { member: published.member.clone(), differing_tables };
     report.repeating_sequences = sequences.and_then(|sequences| sequences.borrow().clone());
+    report.rotates_ports = true;
     Ok(Json(report))
 }
 
@@ -158,6 +159,7 @@ mod tests {
         assert_eq!(ask(Some("")).await.0, 403);
         let (status, report) = ask(Some("secret")).await;
         assert_eq!((status, &report["incarnation"]), (200, &json!(Uuid::from_u128(5))));
+        assert_eq!(report["rotatesPorts"], true);
         std::fs::write(fixture.token.path(), "\n").unwrap();
         assert_eq!(ask(Some("")).await.0, 403, "an empty token is never valid");
         assert_eq!(fixture.ask("POST", "/v1/bootstrap", None, grant()).await.0, 401);

@@ -180,6 +180,7 @@ impl Model for Galera {
             repeating_sequences: cluster.own.repeating_sequences.clone(),
             members: cluster.members(),
             reports: cluster.reports(),
+            rotating_ports: cluster.reports().into_keys().collect(),
             proxy: cluster.proxy(),
             proxy_budget: cluster.budgets.get(&names::proxy(Self::NAME)).cloned(),
             own_secrets: cluster.secrets.clone(),

@@ -40,6 +40,8 @@ pub struct LiveCluster {
     pub differing_tables: BTreeSet<String>,
     /// Sequences of which several members can return the same value. None if no member has looked.
     pub repeating_sequences: Option<BTreeSet<String>>,
+    /// The members that report that they use only the rotated ports for full copies.
+    pub rotating_ports: BTreeSet<u16>,
     pub proxy: Option<Deployment>,
     pub proxy_pods: Vec<Pod>,
     pub proxy_budget: Option<PodDisruptionBudget>,
@@ -124,6 +126,11 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
         members,
         differing_tables: reports.values().flat_map(|it| it.full.differing_tables.clone()).collect(),
         repeating_sequences: (!sequences.is_empty()).then(|| sequences.into_iter().flatten().collect()),
+        rotating_ports: reports
+            .iter()
+            .filter(|(_, it)| it.rotates_ports)
+            .map(|(ordinal, _)| *ordinal)
+            .collect(),
         reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.full.member)).collect(),
         proxy,
         proxy_pods,

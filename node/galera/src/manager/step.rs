@@ -2,9 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use quartet_client::galera::Position;
+use quartet_client::galera::{Position, ROTATED_PORTS};
 use quartet_security::Mode;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -17,10 +16,12 @@ use crate::decide::{Join, Start};
 use crate::examine::{self, ExamineError, Found, TRANSFER_FOLDER, saved};
 use crate::inputs::Inputs;
 use crate::options::Options;
-use crate::server::config::{Config, cluster_address, transfer_port};
+use crate::server::config::{Config, cluster_address};
 use crate::server::sizes::{GCACHE, Sizes};
 use crate::server::sql::Sql;
-use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
+use crate::server::{
+    self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts, transfer_port,
+};
 use crate::unreplicated::{events, gap, majority};
 use crate::volume::{Identity, Volume, VolumeError};
 use crate::{backup, import, streams, tls};
@@ -44,6 +45,7 @@ fn config<'a>(
     node_name: &'a str,
     group_name: &'a str,
     tls: Mode,
+    transfer_port: u16,
 ) -> Config<'a> {
     Config {
         data: volume.data(),
@@ -53,7 +55,7 @@ fn config<'a>(
         cluster_name: group_name,
         node_name,
         sst: inputs.settings.sst,
-        transfer_port: transfer_port(SystemTime::now()),
+        transfer_port,
         gcache_bytes: options.gcache_bytes,
         buffer_pool_bytes: options.buffer_pool_bytes,
         snapshot_isolation: options.snapshot_isolation,
@@ -77,6 +79,7 @@ fn write_config(
     inputs: &Inputs,
     group_name: &str,
     logs: Option<Stem>,
+    transfer_port: u16,
 ) -> Result<(), VolumeError> {
     let name = server::server_name(&inputs.settings.name, options.ordinal);
     let run = &options.run_dir;
@@ -91,7 +94,7 @@ fn write_config(
     let config = Config {
         more: &more,
         gcache_bytes: sizes.gcache_bytes,
-        ..config(volume, options, inputs, &name, group_name, security.mode)
+        ..config(volume, options, inputs, &name, group_name, security.mode, transfer_port)
     };
     let (path, files) = (options.run_dir.join(CONFIG), config.files());
     std::fs::create_dir_all(&files).map_err(|source| VolumeError::Write { path: files, source })?;
@@ -114,7 +117,8 @@ pub(super) async fn examine(
     end_orphans(&children).await?;
     save_mark(volume, mark)?;
     let stem = logs::existing(volume.data()).map_err(unwritten(volume))?;
-    write_config(volume, options, inputs, &inputs.settings.cluster_name, stem)?;
+    // A recovery opens no port.
+    write_config(volume, options, inputs, &inputs.settings.cluster_name, stem, *ROTATED_PORTS.start())?;
     let found = examine::examine(volume, &recovery(children, options)).await?;
     save_history(volume, &found)?;
     Ok((volume.identity()?, found))
@@ -157,7 +161,9 @@ pub(super) async fn start(
     end_orphans(children).await?;
     let group_name = group_name(&start, inputs);
     let stem = streams::stem(options);
-    write_config(volume, options, inputs, group_name, stem)?;
+    let port = transfer_port::take(&options.run_dir)
+        .map_err(|source| VolumeError::Write { path: options.run_dir.join(transfer_port::FILE), source })?;
+    write_config(volume, options, inputs, group_name, stem, port)?;
     let effective = match &start {
         Start::Found => found(volume, children, options, inputs).await?,
         other => other.clone(),

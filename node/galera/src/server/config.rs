@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quartet_client::galera::{Shape, Sst, TRANSFER_PORTS};
+use quartet_client::galera::{ROTATED_PORTS, Shape, Sst};
 use quartet_security::Mode;
 
 use super::notified::COMMAND as NOTIFIED;
@@ -196,13 +196,13 @@ pub(crate) fn is_on(lines: &str, option: &str) -> bool {
     matches!(last.and_then(|setting| setting.strip_prefix(option)), Some("" | "=on" | "=1" | "=true"))
 }
 
-/// The port on which a server that starts now receives an SST. It changes every 0.5 s: the donor of a joiner that
-/// crashed may still be sending, and must not reach the next server.
+/// The port on which a pod's first server receives an SST. It changes with the time, because an earlier pod may have had
+/// the same address.
 pub fn transfer_port(now: SystemTime) -> u16 {
     let halves = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() / 500;
-    let mut ports = TRANSFER_PORTS;
+    let mut ports = ROTATED_PORTS;
     let turn = usize::try_from(halves % ports.len() as u128).unwrap_or_default();
-    ports.nth(turn).unwrap_or(*TRANSFER_PORTS.start())
+    ports.nth(turn).unwrap_or(*ROTATED_PORTS.start())
 }
 
 pub const SOCKET: &str = "mysqld.sock";
@@ -286,11 +286,10 @@ mod tests {
     }
 
     #[test]
-    fn servers_started_within_a_minute_use_different_transfer_ports() {
+    fn the_first_transfer_port_depends_on_the_time() {
         let half = |halves: u32| transfer_port(UNIX_EPOCH + Duration::from_millis(500) * halves);
         let ports: BTreeSet<u16> = (7..127).map(half).collect();
-        assert_eq!((ports.len(), TRANSFER_PORTS.len()), (120, 120));
-        assert!(ports.iter().all(|port| TRANSFER_PORTS.contains(port)));
+        assert!(ports.into_iter().eq(ROTATED_PORTS));
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub mod scripts;
 pub(crate) mod sizes;
 pub mod sql;
 pub mod status;
+pub(crate) mod transfer_port;
 pub mod upgrade;
 pub(crate) mod votes;
 
