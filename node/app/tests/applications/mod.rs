@@ -6,3 +6,4 @@
 mod galera;
 mod programs;
 mod sharded;
+mod sync;

@@ -122,7 +122,7 @@ for message, request in [
     ("at most 1048576 bytes", lambda: a.publish("c", b"x" * (2**20 + 1))),
     ("at most 8 MiB", lambda: a.mget(["k"] * 9)),
     ("at most 1024 bytes", lambda: a.get("k" * 1025)),
-    ("at most one key", lambda: a.eval("return 1", 2, "a", "b")),
+    ("UNSUPPORTED a script may have at most one key", lambda: a.eval("return 1", 2, "a", "b")),
     ("at most 16 MiB", lambda: a.eval("return ('x'):rep(2^25)", 1, "k")),
     ("steps and 2 s", lambda: patient.eval(SLOW, 1, "slow")),
     ("unknown command 'LPUSH'", lambda: a.lpush("k", 1)),

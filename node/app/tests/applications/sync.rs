@@ -1,0 +1,38 @@
+//! Applications on a SyncCluster: redis-py and phpredis.
+
+use std::process::Command;
+
+use quartet_test_support::Cluster;
+use quartet_test_support::installed::{python, run, tests_folder};
+
+/// The keys `session:*` are durable.
+async fn start(partitions: &str) -> Cluster {
+    Cluster::start(&["sync", "--partitions", partitions, "--durable-keys", "session:*"]).await
+}
+
+/// The script gets its arguments, and then the Redis port of each member.
+fn run_script(mut interpreter: Command, script: &str, arguments: &[&str], cluster: &Cluster) {
+    interpreter.arg(tests_folder("applications/sync").join(script)).args(arguments);
+    print!("{}", run(interpreter.args(cluster.redis.iter().map(u16::to_string))));
+}
+
+fn redis_py() -> Command {
+    Command::new(python(&tests_folder("redis")))
+}
+
+#[tokio::test]
+async fn redis_py_and_phpredis_keep_sessions_take_locks_and_publish() {
+    let cluster = start("8").await;
+    run_script(redis_py(), "work.py", &[], &cluster);
+    run_script(Command::new("php"), "work.php", &[], &cluster);
+}
+
+#[tokio::test]
+async fn other_clients_wait_for_a_large_pipeline_of_redis_py() {
+    run_script(redis_py(), "pipeline.py", &["long-transaction"], &start("8").await);
+}
+
+#[tokio::test]
+async fn phpredis_throws_for_a_script_with_several_keys() {
+    run_script(Command::new("php"), "refusals.php", &[], &start("1").await);
+}
