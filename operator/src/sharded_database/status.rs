@@ -161,7 +161,10 @@ fn observations(
         } else if without.is_empty() {
             Observation::new(Type::Available, true, Reason::Serving, "Every shard has a primary.")
         } else {
-            let message = format!("There is no primary of {}. Check the pods.", list(&without));
+            let stopped = seen.shards.iter().filter(|shard| shard.primary().is_none());
+            let why = stopped.flat_map(|shard| shard.reports.values()).find_map(|it| it.message.as_deref());
+            let message =
+                format!("There is no primary of {}. {}.", list(&without), why.unwrap_or("Check the pods"));
             Observation::new(Type::Available, false, Reason::PrimaryMissing, message)
         }
     });

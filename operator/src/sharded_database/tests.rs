@@ -175,6 +175,23 @@ fn text(secret: &Secret, key: &str) -> String {
 }
 
 #[test]
+fn the_status_says_what_a_shard_without_a_primary_waits_for() {
+    let (store, mut seen) = running();
+    let why =
+        "Waiting for instance 1. If its volume is lost, run `kubectl quartet promote POD --accept-loss`";
+    let waiting = InstanceReport { message: Some(why.into()), ..instance(0, InstanceState::CatchingUp, 90) };
+    seen.shards[1] =
+        Shard { reports: [(0, waiting)].into(), ..shard("store-shard-1", ["new", "new"], false) };
+    seen.shards[1].members.pods.remove(&1);
+
+    let status = status(&store, &seen, 100);
+    for r#type in [Type::Available, Type::Ready] {
+        let condition = conditions::find(&status.conditions, r#type).unwrap();
+        assert!(condition.status == "False" && condition.message.contains(why), "{condition:?}");
+    }
+}
+
+#[test]
 fn the_first_plan_creates_routers_and_shards() {
     let plan = planned(&store(&json!({})), &nothing(2));
     assert_eq!(children(&plan, ObjectKind::StatefulSet), ["store-router", "store-shard-0", "store-shard-1"]);
