@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
-    core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec},
+    core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec, Probe},
 };
 use quartet_client::{
     admin,
@@ -76,7 +76,7 @@ fn member(valid: &Valid) -> Container {
         // may take long.
         // Before it first responds, it may test a new version of MariaDB for up to four minutes.
         startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 300)),
-        liveness_probe: Some(pod::probe("/healthz", CHECK_PORT, 10, 6)),
+        liveness_probe: Some(liveness_probe()),
         // The operator notices by this probe that a server has stopped, so one failure is enough.
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 1, 1)),
         resources: Some(pod::resources(&valid.spec.resources, "100m", "384Mi")),
@@ -128,4 +128,27 @@ pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
     ];
     all.extend(valid.spec.common.backup.iter().map(|_| ("QUARTET_RESTORE_POINT_INTERVAL", "5s".to_owned())));
     all
+}
+
+/// Fails after five minutes without an answer. On an overloaded host, the manager answers late, and its member may be the
+/// only one with data. Clients do not wait for this probe: proxies and the manager itself notice a server that hangs.
+fn liveness_probe() -> Probe {
+    Probe { timeout_seconds: Some(30), ..pod::probe("/healthz", CHECK_PORT, 30, 10) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::galera_cluster::{fixture::cluster, validate};
+
+    #[test]
+    fn a_slow_member_is_not_killed() {
+        let cluster = cluster();
+        let valid = validate::restore(&cluster.resource, &cluster.inputs()).unwrap();
+        let pod = stateful_set(&valid, 3, &LiveCluster::default()).spec.unwrap().template.spec.unwrap();
+        let probe = pod.containers[0].liveness_probe.as_ref().unwrap();
+
+        assert!(probe.timeout_seconds >= Some(30));
+        assert!(probe.period_seconds.unwrap() * probe.failure_threshold.unwrap() >= 300);
+    }
 }
