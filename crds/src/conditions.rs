@@ -35,6 +35,7 @@ words! {
         Degraded: "Something needs attention. Clients may still be served.",
         Ready: "The current spec is in effect, and every member reports that it is healthy.",
         BackedUp: "With `backup`: the last backup succeeded and is not too old. Ready does not depend on it.",
+        QuorumAtRisk: "Members share a node or a zone, so that its loss would cost the quorum. Absent otherwise. Ready does not depend on it.",
         LeaderElected: "Every Raft group has a leader. Not in GaleraCluster.",
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
         FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
@@ -122,6 +123,10 @@ words! {
             => "If this lasts, a majority of the members is unreachable. See `MembersUnready`.",
         NotFounded: "The cluster has not been created yet."
             => "See `StartingMembers`.",
+        NodeShared: "The loss of one node would cost the quorum, or all instances of a shard."
+            => "Add nodes, and [move a member](common.md#scheduling).",
+        ZoneShared: "The loss of one zone would cost the quorum, or all instances of a shard."
+            => "To survive that, use three zones, and [move a member](common.md#scheduling).",
         AllMembersVote: "The voting members match the spec.",
         MembershipChanging: "The voting members do not match the spec yet, or are not known."
             => "If this lasts, see `Growing`.",
@@ -352,7 +357,7 @@ mod tests {
 <!-- Generated from crds/src/conditions.rs: edit that. -->
 
 `kubectl describe` shows the conditions of a resource. Each has a type, a status, a reason and a message. The column REASON
-of `kubectl get` shows the reason of `Ready`. These tables are complete.
+of `kubectl get` shows the reason of `Ready`, and PROBLEM that of `Degraded` while it is True. These tables are complete.
 
 A condition is `Unknown` until the operator has checked the resource, and `Ready` also while `paused` is true.
 ";

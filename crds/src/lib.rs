@@ -19,7 +19,7 @@ use conditions::{Observation, Type};
 use galera_cluster::GaleraCluster;
 use k8s_openapi::{
     apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-        CustomResourceColumnDefinition, CustomResourceDefinition, JSON,
+        CustomResourceColumnDefinition, CustomResourceDefinition, JSON, JSONSchemaProps,
     },
     apimachinery::pkg::apis::meta::v1::Time,
     jiff::Timestamp,
@@ -32,6 +32,9 @@ use sync_cluster::SyncCluster;
 
 pub const GROUP: &str = "quartet.dev";
 pub const VERSION: &str = "v1alpha1";
+
+/// A field of every status, for the column PROBLEM. A column's JSONPath cannot select a condition by both type and status.
+pub const PROBLEM: &str = "problem";
 
 /// Every kind, with the name of its YAML file.
 pub fn all() -> Vec<(&'static str, CustomResourceDefinition)> {
@@ -60,9 +63,18 @@ fn complete(mut crd: CustomResourceDefinition, types: &[Type]) -> CustomResource
         let properties = schema.properties.as_mut();
         if let Some(status) = properties.and_then(|properties| properties.get_mut("status")) {
             status.default = Some(JSON(json!({"conditions": conditions})));
+            status.properties.get_or_insert_default().insert(PROBLEM.to_owned(), problem_schema());
         }
     }
     crd
+}
+
+fn problem_schema() -> JSONSchemaProps {
+    JSONSchemaProps {
+        description: Some("The reason of the condition `Degraded`, while that is True.".to_owned()),
+        type_: Some("string".to_owned()),
+        ..JSONSchemaProps::default()
+    }
 }
 
 /// Columns of `kubectl get`: those of all kinds, and the kind's own.
@@ -87,6 +99,7 @@ fn columns(own: Vec<CustomResourceColumnDefinition>) -> Vec<CustomResourceColumn
     all.push(column("AGE", "date", ".metadata.creationTimestamp"));
     all.extend(last);
     all.push(CustomResourceColumnDefinition { priority: Some(1), ..ready("MESSAGE", "message") });
+    all.push(column("PROBLEM", "string", &format!(".status.{PROBLEM}")));
     all
 }
 
@@ -117,6 +130,20 @@ mod tests {
             for field in status["properties"]["conditions"]["items"]["required"].as_array().unwrap() {
                 assert!(!condition[field.as_str().unwrap()].is_null(), "{field}");
             }
+        }
+    }
+
+    #[test]
+    fn the_last_column_is_the_problem() {
+        for (file, crd) in super::all() {
+            let version = serde_json::json!(crd.spec.versions[0]);
+            let last = version["additionalPrinterColumns"].as_array().unwrap().last().unwrap();
+            assert_eq!(
+                *last,
+                serde_json::json!({"name": "PROBLEM", "type": "string", "jsonPath": ".status.problem"})
+            );
+            let status = &version["schema"]["openAPIV3Schema"]["properties"]["status"];
+            assert_eq!(status["properties"]["problem"]["type"], "string", "{file}");
         }
     }
 

@@ -37,12 +37,14 @@ mod copies;
 mod drive;
 mod dry_run;
 mod levels;
+mod spread;
 mod surroundings;
 #[cfg(test)]
 mod tests;
 pub mod updates;
 pub use crate::args::Settings;
 pub use drive::{Done, Situation, prepare, reconcile};
+pub use spread::Quorum;
 
 /// The implementation of one kind of custom resource.
 pub trait Kind: Send + Sync + 'static {
@@ -113,6 +115,14 @@ pub trait Kind: Send + Sync + 'static {
         _seen: &'a Self::Observed,
     ) -> Option<(&'a Members, Option<u16>)> {
         None
+    }
+
+    /// The groups of members that should not share a host or a zone. By default, all members of a StatefulSet vote.
+    fn quorums<'a>(obj: &'a Self::Resource, seen: &'a Self::Observed) -> Vec<Quorum<'a>>
+    where
+        Self: Sized,
+    {
+        members_of::<Self>(obj, seen).into_iter().map(|members| Quorum::majority(members, u16::MAX)).collect()
     }
 
     /// Adds the long operations that can keep the resource from being Ready. Restarts of pods are known already.

@@ -1,5 +1,6 @@
 //! Conditions that are the same for every kind.
 
+pub(crate) mod problem;
 pub(crate) mod stalled;
 
 use quartet_crds::conditions::{Observation, Reason, Status, Type};

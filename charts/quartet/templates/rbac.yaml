@@ -60,7 +60,7 @@
 - apiGroups: [scheduling.k8s.io]
   resources: [priorityclasses]
   verbs: [get]
-# To read the zones of the members of StorageClusters.
+# To read the zones of members.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch]

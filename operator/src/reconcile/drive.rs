@@ -16,7 +16,7 @@ use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
 use serde_json::{Value, json};
 
 pub use self::prepare::prepare;
-use super::{Fault, Inputs, Kind, Outcome, Verdict, backups, common, guard, status_of};
+use super::{Fault, Inputs, Kind, Outcome, Verdict, backups, common, guard, spread, status_of};
 use crate::{
     backup::{self, Decision},
     children::Parent,
@@ -30,7 +30,7 @@ use crate::{
     names,
     plan::{Grounds, ObjectKind, Plan},
     progress,
-    status::{name_taken, stalled, with_warning},
+    status::{name_taken, problem, stalled, with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
@@ -111,7 +111,9 @@ async fn report_unreadable<K: Kind>(
     let after = conditions::update(&before, &now, live.metadata.generation, &Time(Timestamp::now()));
     ctx.metrics.set_conditions(K::LABEL, namespace, name, &json!(after));
     if after != before {
-        status::patch(ctx, &resource, &live, json!({"conditions": after})).await?;
+        let mut patch = json!({"conditions": after});
+        problem::report(&mut patch);
+        status::patch(ctx, &resource, &live, patch).await?;
     }
     Ok(())
 }
@@ -256,12 +258,16 @@ async fn report<K: Kind>(
     let mut next = serde_json::to_value(next).map_err(|error| {
         Failure::caused(Class::Invalid, format!("serialize the status of a {}", K::LABEL), error)
     })?;
-    let before = status_of::<K>(&situation.obj);
+    let mut before = status_of::<K>(&situation.obj);
+    problem::copy(&situation.live.data["status"], &mut before);
     if let Some(decision) = &situation.backups {
         decision.report(&before, &mut next, situation.live.metadata.generation, situation.inputs.now);
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
     stalled::report(&mut next, situation.inputs.now);
+    problem::report(&mut next);
+    let quorums = K::quorums(&situation.obj, &situation.seen);
+    Box::pin(spread::report(ctx, &quorums, &mut next, situation.inputs.now)).await;
     let Parent { namespace, name, .. } = &situation.parent;
     ctx.metrics.set_conditions(K::LABEL, namespace, name, &next["conditions"]);
     progress::publish::<K>(

@@ -12,6 +12,7 @@ mod histories;
 mod namespace;
 mod refusals;
 mod resource;
+mod summaries;
 mod surroundings;
 mod tokens;
 mod tools;

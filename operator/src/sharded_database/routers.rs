@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The number of routers that decide which instance is a primary. The others only route.
-const VOTERS: u16 = 3;
+pub(super) const VOTERS: u16 = 3;
 
 pub fn desired(spec: &ShardedDatabaseSpec, parent: &Parent, defaults: &Settings, routers: u16) -> Desired {
     let members = routers.min(VOTERS);

@@ -10,6 +10,7 @@ mod status;
 mod validate;
 mod warnings;
 
+use quartet_client::storage::admin::VOTERS_MAX;
 use quartet_console::fleet;
 use quartet_crds::storage_cluster::{StorageCluster, StorageClusterStatus};
 
@@ -26,7 +27,7 @@ use crate::{
     plan::Plan,
     progress::Steps,
     raft::{self, Recorded},
-    reconcile::{Fault, Inputs, Kind, Verdict},
+    reconcile::{Fault, Inputs, Kind, Quorum, Verdict},
     security::Secured,
 };
 
@@ -84,6 +85,13 @@ impl Kind for StorageClusters {
                 .collect(),
             parent,
         })
+    }
+
+    fn quorums<'a>(_: &'a StorageCluster, seen: &'a Observed) -> Vec<Quorum<'a>> {
+        let groups = seen.cluster.reports.values().filter_map(|report| report.groups.first());
+        let newest = groups.map(|group| &group.configuration).max_by_key(|configuration| configuration.index);
+        let voters = newest.and_then(|now| now.voters.iter().map(|voter| voter.ordinal + 1).max());
+        vec![Quorum::majority(&seen.cluster.members, voters.unwrap_or(VOTERS_MAX))]
     }
 
     fn backup_members<'a>(_: &'a StorageCluster, seen: &'a Observed) -> Option<(&'a Members, Option<u16>)> {

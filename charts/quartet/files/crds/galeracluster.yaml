@@ -39,6 +39,9 @@ spec:
       name: MESSAGE
       priority: 1
       type: string
+    - jsonPath: .status.problem
+      name: PROBLEM
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -2043,6 +2046,9 @@ spec:
               primary:
                 description: Member that the Service `NAME-writer` leads to.
                 nullable: true
+                type: string
+              problem:
+                description: The reason of the condition `Degraded`, while that is True.
                 type: string
               readyProxies:
                 default: 0

@@ -42,6 +42,9 @@ spec:
       name: MESSAGE
       priority: 1
       type: string
+    - jsonPath: .status.problem
+      name: PROBLEM
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -2258,6 +2261,9 @@ spec:
               primaries:
                 description: 'Shards with a primary, of all shards: `2/2`.'
                 nullable: true
+                type: string
+              problem:
+                description: The reason of the condition `Degraded`, while that is True.
                 type: string
               readyReplicas:
                 default: 0

@@ -39,6 +39,9 @@ spec:
       name: MESSAGE
       priority: 1
       type: string
+    - jsonPath: .status.problem
+      name: PROBLEM
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -1724,6 +1727,9 @@ spec:
                 - id
                 - kind
                 type: object
+              problem:
+                description: The reason of the condition `Degraded`, while that is True.
+                type: string
               readyReplicas:
                 default: 0
                 description: Number of members that are ready and vote in every partition.

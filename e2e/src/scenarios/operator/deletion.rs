@@ -149,10 +149,10 @@ async fn columns(stage: &Stage) -> Result<()> {
     let mut lines = output.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let (titles, row) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
     ensure!(
-        titles == ["NAME", "READY", "REASON", "MEMBERS", "LEADER", "VERSION", "AGE"],
+        titles == ["NAME", "READY", "REASON", "MEMBERS", "LEADER", "VERSION", "AGE", "PROBLEM"],
         "columns:\n{output}"
     );
-    // LEADER contains a space: `kept-1 (2/2)`.
+    // LEADER contains a space: `kept-1 (2/2)`. PROBLEM is empty.
     let [name, ready, reason, members, leader, led, version, age] = row.as_slice() else {
         anyhow::bail!("the number of values differs from that of columns:\n{output}");
     };
