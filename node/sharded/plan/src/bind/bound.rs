@@ -25,6 +25,8 @@ pub(crate) struct Bound<'a> {
     pub(crate) function_items: Vec<(RelationId, &'a Node)>,
     pub(crate) references: References,
     pub(crate) functions: Arc<Functions>,
+    /// Only shard 0 can evaluate its comparisons: see `objects`.
+    pub(crate) compares_oids: bool,
 }
 
 /// What names refer to, by their position in the text. So it also answers for a copy of the syntax tree.

@@ -6,3 +6,4 @@ pub(crate) mod binder;
 pub(crate) mod bound;
 mod namespace;
 mod naming;
+pub(crate) mod objects;

@@ -5,6 +5,7 @@ use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
 use crate::bind::binder::bind;
+use crate::bind::objects::refuse_comparison;
 use crate::build::insert::{Insert, on_each_shard};
 use crate::build::merge::Merge;
 use crate::parse::action::Action;
@@ -112,7 +113,9 @@ fn route(schema: &Schema, statement: &Statement, locations: &[Location]) -> Resu
     {
         return Ok(Route::Sharded { keys: Keys::Rows { table, keys }, needs_first });
     }
-    let mut references = table_references(schema, &bind(schema, statement, None));
+    let bound = bind(schema, statement, None);
+    let needs_first = needs_first || bound.compares_oids;
+    let mut references = table_references(schema, &bound);
     // The table's constraint rejects the rows of such an INSERT if they belong to another shard than the rest.
     let may_guess = scan.changes > 1 && references.iter().any(|it| it.keys.is_some());
     for reference in references.iter_mut().filter(|it| it.is_inserted && may_guess) {
@@ -218,6 +221,10 @@ pub(crate) fn check_guards(schema: &Schema, statement: &Statement) -> Result<(),
 
 /// Each shard runs the whole statement for its own rows of the target, so all else must have one value everywhere.
 fn check_broadcast(schema: &Schema, statement: &Statement) -> Result<(), SqlError> {
+    if bind(schema, statement, None).compares_oids {
+        return Err(refuse_comparison());
+    }
+
     let scan = &statement.scan;
     let is_per_shard = |name: &&String| {
         if scan.has_queries {

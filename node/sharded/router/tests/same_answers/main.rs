@@ -26,6 +26,8 @@ mod migrations;
 #[cfg(test)]
 mod nested;
 #[cfg(test)]
+mod objects;
+#[cfg(test)]
 mod parts;
 #[cfg(test)]
 mod pool;

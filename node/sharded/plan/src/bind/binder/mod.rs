@@ -13,6 +13,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use crate::bind::bound::{Bound, Field, Origin, Output, Query, QueryId, Term};
 use crate::bind::namespace::{Namespace, Visible, are_known};
 use crate::bind::naming::derived_name;
+use crate::bind::objects::compares_object_with_number;
 use crate::parse::expression::is_system_column;
 use crate::parse::node::{as_reference, expands, integer, is_bare_star, items, names, value};
 use crate::parse::statement::Statement;
@@ -42,6 +43,7 @@ pub(crate) fn bind<'a>(
         fields_left: FIELDS_MAX,
     };
     binder.visit(statement.node.to_ref());
+    binder.bound.compares_oids = compares_object_with_number(&binder.bound, &statement.node);
     binder.bound
 }
 

@@ -41,6 +41,7 @@ use source::{Guess, Source, union};
 
 use crate::bind::binder::bind;
 use crate::bind::bound::Bound;
+use crate::bind::objects::refuse_comparison;
 use crate::build::transfer::{Column, Stored};
 use crate::parse::effects::Effects;
 use crate::parse::expression::multi_shard_error;
@@ -115,7 +116,8 @@ impl Fetcher<'_> {
         let of_relations =
             scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
         let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
-            && self.schema.implied(scan) == Effects::default();
+            && self.schema.implied(scan) == Effects::default()
+            && !self.bound.compares_oids;
         let is_described = self.fetch.undescribed.is_empty();
         if !is_described || !is_harmless || !(1..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
             return;
@@ -177,6 +179,9 @@ impl Fetch {
                 || schema.portable().implies_unsharded(scan);
 
             let mut bound = depth.with_stack(|| bind(schema, statement, Some(site.temporary)));
+            if bound.compares_oids && schema.changes_distributed(scan) {
+                return Err(refuse_comparison());
+            }
             if is_cautious {
                 bound.functions = Arc::new(bound.functions.cautious());
             }

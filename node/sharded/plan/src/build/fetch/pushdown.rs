@@ -11,6 +11,7 @@ use quartet_pgwire::Type;
 
 use super::source::Guess;
 use crate::bind::bound::{Bound, ColumnId, Origin, Query, RelationId, Term};
+use crate::bind::objects::holds_objects;
 use crate::build::merge::first_rows;
 use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, parts, sides};
@@ -199,7 +200,9 @@ impl<'a> Table<'a> {
     fn is_own(&self, node: &Node) -> bool {
         match &node.node {
             Some(NodeEnum::ColumnRef(_)) => {
-                self.bound.column(node).is_some_and(|it| it.relation == self.relation)
+                let needs_first =
+                    |at: usize| self.bound.compares_oids && holds_objects(&self.shape.columns[at]);
+                self.bound.column(node).is_some_and(|it| it.relation == self.relation && !needs_first(it.at))
             }
             _ => {
                 !is_call(node, is_random)

@@ -30,7 +30,7 @@ impl<'a> Fetcher<'a> {
     /// Makes them sources. Returns a better text of the statement if it finds one: planning must then begin again.
     pub(super) fn add_subqueries(&mut self) -> Option<String> {
         let Self { schema, statement, bound, .. } = *self;
-        if !may_have_parts(schema, statement) {
+        if bound.compares_oids || !may_have_parts(schema, statement) {
             return None;
         }
 

@@ -48,7 +48,7 @@ impl<'a> Fetcher<'a> {
         }
 
         let has_few_rows = |table| findings.get(&table).is_some_and(|found| found.guess == Guess::Few);
-        self.cut = self.find_cut().filter(|cut| !has_few_rows(cut.table));
+        self.cut = self.find_cut().filter(|cut| !has_few_rows(cut.table) && !bound.compares_oids);
 
         let mut fetched = Vec::new();
         let mut in_place = Vec::new();

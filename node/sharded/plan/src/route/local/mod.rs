@@ -50,12 +50,12 @@ impl<'a> Proof<'a> {
 
     /// Proves a query of sharded tables that uses nothing of an enclosing one.
     pub(crate) fn query(&self, query: QueryId) -> Option<(Distribution, Rest)> {
-        self.select(query, None).filter(|(output, _)| output.is_spread)
+        self.select(query, None).filter(|(output, _)| output.is_spread && !self.bound.compares_oids)
     }
 
     /// Proves that the statement is an UPDATE or DELETE that each shard can run for its own rows of the target.
     pub(crate) fn change(&self) -> Option<()> {
-        let query = self.bound.queries.first()?;
+        let query = self.bound.queries.first().filter(|_| !self.bound.compares_oids)?;
         let (returning, values) = match query.node? {
             NodeRef::UpdateStmt(it) => (&it.returning_clause, &it.target_list[..]),
             NodeRef::DeleteStmt(it) => (&it.returning_clause, &[][..]),
