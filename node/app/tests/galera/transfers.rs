@@ -1,5 +1,7 @@
 //! Faults during a full copy.
 
+mod donors;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;

@@ -144,7 +144,7 @@ pub enum Restart {
     NotMerged,
     /// The group expelled it: it was inconsistent, or was evicted.
     Disconnected,
-    /// The Primary component that it tried to join no longer exists.
+    /// The Primary component ended before the server was Synced.
     PrimaryGone,
     /// It lost the majority, and another member has newer data.
     Behind,

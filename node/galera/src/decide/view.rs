@@ -36,7 +36,7 @@ pub struct View<'a> {
     pub begun_from: Option<BegunFrom>,
     /// The current history was started without this member, and the operator has not received its report since.
     pub stepped_over: bool,
-    /// If the server is joining, and was never in a Primary component: how long no peer has reported one.
+    /// If the server needs a Primary component to complete its start: how long no member has reported one.
     pub no_primary_for: Option<Duration>,
     /// How long peers have reported a Primary component that has not accepted the running server.
     pub unmerged_for: Option<Duration>,

@@ -55,7 +55,7 @@ pub(super) struct RunningServer {
     pub(super) new_history: Option<Uuid>,
     /// It was started to join a Primary component, not to bootstrap one.
     started_to_join: bool,
-    /// When a peer last reported a Primary component.
+    /// When it or a peer last reported a Primary component.
     primary_seen: Instant,
     /// Since when peers have reported one that has not accepted this server.
     unmerged_since: Option<Instant>,
@@ -168,7 +168,7 @@ impl RunningServer {
 
     /// Records whether a peer reports a Primary component now.
     pub(super) fn note_other_primary(&mut self, now: Instant, primary: bool) {
-        if primary {
+        if primary || self.group_status.0 == GroupStatus::Primary {
             self.primary_seen = now;
         }
         let is_outside = self.status(Status::is_outside) == Some(true);
@@ -239,11 +239,14 @@ impl RunningServer {
         }
     }
 
-    /// For a joining server that has not been in a Primary component yet: how long no peer has reported one. While
+    /// For a server that needs a Primary component to complete its start: how long no member has reported one. While
     /// a peer's answer is late, the server's own log decides: Galera notices by itself when its group falls apart.
     pub(super) fn no_primary_for(&self, now: Instant, peers: &[Peer]) -> Option<Duration> {
         let is_late = peers.iter().any(Peer::is_late);
-        if !self.started_to_join || self.was_primary || (is_late && self.server.is_accepted()) {
+        // The cleanup goes on only while the server is Synced, and until its end no member may bootstrap.
+        let awaits_sync = !matches!(self.cleanup, StartCleanup::Upgrading | StartCleanup::Done);
+        let needs_primary = if self.was_primary { awaits_sync } else { self.started_to_join };
+        if !needs_primary || (is_late && self.server.is_accepted()) {
             return None;
         }
         Some(now.saturating_duration_since(self.primary_seen))
