@@ -9,21 +9,22 @@ use futures::future::join_all;
 use futures::stream;
 use quartet_client::ErrorBody;
 use quartet_client::storage::Recovered;
-use quartet_security::{MemberHttp, Security};
+use quartet_security::Security;
 use reqwest::{Method, RequestBuilder, Response};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::batches::Batches;
-use super::{Checksum, Health, MEMBER, Pong, Transfer, WriteResponse};
+use super::connections::{Connections, SILENT_AFTER};
+use super::{Checksum, Health, Pong, Transfer, WriteResponse};
 use crate::blocks::batch::SmallBlock;
 use crate::blocks::{CHUNK_BYTES, Digests, Written};
 use crate::clock::Readings;
 use crate::names::now_ms;
 use crate::naming::{KnownNode, View};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time without data while a block is read. Allows for a busy disk.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -62,7 +63,7 @@ impl PeerError {
 }
 
 pub(crate) struct Peers {
-    http: MemberHttp,
+    connections: Connections,
     view: Arc<View>,
     pub(crate) health: Health,
     pub(crate) readings: Readings,
@@ -76,9 +77,8 @@ impl Peers {
         health_timeout: Duration,
         security: Security,
     ) -> Result<Self, reqwest::Error> {
-        let http = MemberHttp::new(security, |http| http.connect_timeout(CONNECT_TIMEOUT))?;
         Ok(Self {
-            http,
+            connections: Connections::new(security)?,
             view,
             health: Health::default(),
             readings: Readings::default(),
@@ -112,7 +112,7 @@ impl Peers {
 
     /// Writes a small block on `node`, in one request with others.
     pub(crate) async fn put_small(&self, node: &KnownNode, block: SmallBlock) -> Result<(), PeerError> {
-        self.batches.write(&self.http, node, block).await
+        self.batches.write(&self.connections, node, block).await
     }
 
     /// Reads at least so many chunks of a block, starting with `first`.
@@ -124,11 +124,11 @@ impl Peers {
         chunks: u64,
         size_bytes: u64,
     ) -> Result<RemoteBlock, PeerError> {
-        let request = self.request(Method::GET, node, &format!("blocks/{key}"));
-        let answer =
-            timeout(STALL_TIMEOUT, send_request(request.query(&[("first", first), ("chunks", chunks)])))
-                .await;
-        let answer = answer.map_err(|_| stall_error())??;
+        let path = format!("blocks/{key}");
+        let complete = |request: RequestBuilder| request.query(&[("first", first), ("chunks", chunks)]);
+        let sent = self.connections.send_repeatable((Method::GET, node, &path), complete, SILENT_AFTER);
+        let answer = timeout(STALL_TIMEOUT, Box::pin(sent)).await.map_err(|_| stall_error())??;
+
         let mut block = RemoteBlock { answer, gathered: BytesMut::new(), digests: Digests::default() };
         let table = usize::try_from(Digests::table_bytes(size_bytes)).unwrap_or(usize::MAX);
         block.digests = Digests::of_bytes(block.read_exact(table).await?.to_vec());
@@ -206,8 +206,10 @@ impl Peers {
     }
 
     async fn ping(&self, node: &KnownNode) -> Result<Pong, PeerError> {
-        let request = self.request(Method::GET, node, "ping");
-        json(send_request(request.query(&[("from", self.view.node)]).timeout(self.health_timeout)).await?)
+        let complete =
+            |request: RequestBuilder| request.query(&[("from", self.view.node)]).timeout(self.health_timeout);
+        let silent_after = SILENT_AFTER.min(self.health_timeout / 2);
+        json(self.connections.send_repeatable((Method::GET, node, "ping"), complete, silent_after).await?)
             .await
     }
 
@@ -234,12 +236,8 @@ impl Peers {
     }
 
     fn request(&self, method: Method, node: &KnownNode, path: &str) -> RequestBuilder {
-        request(&self.http, method, node, path)
+        self.connections.request(method, node, path)
     }
-}
-
-pub(super) fn request(http: &MemberHttp, method: Method, node: &KnownNode, path: &str) -> RequestBuilder {
-    http.request(method, &format!("{}/{path}", node.address)).header(MEMBER, node.incarnation.to_string())
 }
 
 /// A block that another member sends.

@@ -16,6 +16,7 @@
 
 mod batches;
 mod client;
+mod connections;
 mod health;
 mod server;
 
