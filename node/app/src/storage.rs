@@ -75,6 +75,9 @@ struct Cluster {
     /// Timeout of a copy that makes no progress
     #[arg(long, env = "QUARTET_REPLICATION_TIMEOUT", value_parser = positive, default_value = "30s")]
     replication_timeout: Duration,
+    /// If a member is down for so long, the others make further copies of its files [default: never]
+    #[arg(long, env = "QUARTET_REPLACE_AFTER", value_parser = between("1s", "3650d"))]
+    replace_after: Option<Duration>,
     /// Memory of the member, which limits the number of files and transfers [default: 2Gi]
     #[arg(long, env = "QUARTET_MEMORY_LIMIT", value_parser = size)]
     memory_limit: Option<u64>,
@@ -113,6 +116,7 @@ impl Cluster {
             recovery_interval: self.recovery_interval,
             health_timeout: self.health_timeout,
             replication_timeout: self.replication_timeout,
+            replace_after: self.replace_after,
             memory_bytes: self.memory_limit.unwrap_or(usual.memory_bytes),
             scrub_interval: self.scrub_interval,
             zone: self.zone,

@@ -1,24 +1,33 @@
 //! Commands that only the leader sends, because one sender is enough. Each is harmless if a former leader sends it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use quartet_client::storage::admin::VOTERS_MAX;
+use quartet_client::storage::admin::{self, VOTERS_MAX};
 use quartet_member::CommonVersion;
 use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
 use crate::naming::message::{
-    LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, SPARSE_LEVEL, SPARSE_LEVEL_VERSION, command,
+    ABSENT_LEVEL, ABSENT_LEVEL_VERSION, LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, SPARSE_LEVEL,
+    SPARSE_LEVEL_VERSION, command,
 };
 use crate::storage::Storage;
-use crate::{backup, s3};
+use crate::{absence, backup, s3};
 
 /// The levels and the wire versions that support them, the highest first.
-const LEVELS: [(u32, u16); 3] =
-    [(SPARSE_LEVEL, SPARSE_LEVEL_VERSION), (RULES_LEVEL, RULES_LEVEL_VERSION), (LEVEL, LEVEL_VERSION)];
+const LEVELS: [(u32, u16); 4] = [
+    (ABSENT_LEVEL, ABSENT_LEVEL_VERSION),
+    (SPARSE_LEVEL, SPARSE_LEVEL_VERSION),
+    (RULES_LEVEL, RULES_LEVEL_VERSION),
+    (LEVEL, LEVEL_VERSION),
+];
+/// From this wire version on, the last of four members is ready without a vote.
+const THREE_OF_FOUR_VERSION: u16 = 9;
 const POLL: Duration = Duration::from_millis(100);
-/// Rebalancing waits while so many copies are queued, which bounds its memory.
+/// Rebalancing waits while so many copies are under way, which bounds its memory. Those that cannot proceed hold up
+/// no others.
 const QUEUED_MAX: u64 = 10_000;
 /// Uploads that began before a member was leaving get this long to finish on it.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
@@ -27,14 +36,16 @@ pub(crate) async fn keep_leading(storage: &Storage) {
     let mut emptied_since = None;
     let mut upkeep = s3::Upkeep::default();
     let mut common = CommonVersion::default();
+    let wanted_level = if storage.settings.replace_after.is_some() { ABSENT_LEVEL } else { SPARSE_LEVEL };
     loop {
         tokio::time::sleep(POLL).await;
         // What fails is tried again in the next round.
-        if storage.view.layout().level < SPARSE_LEVEL {
-            let _ = raise_level(storage, &mut common).await;
+        if storage.view.layout().level < wanted_level {
+            let _ = raise_level(storage, wanted_level, &mut common).await;
         }
         if storage.shell.leads(GROUP) && storage.view.layout().is_upgraded() {
-            limit_voters(storage).await;
+            limit_voters(storage, &mut common).await;
+            let _ = absence::announce(storage).await;
             let _ = upkeep.run(storage).await;
             let _ = rebalance(storage, &mut emptied_since).await;
         }
@@ -42,7 +53,7 @@ pub(crate) async fn keep_leading(storage: &Storage) {
 }
 
 /// A member of an older version would skip the commands of the level, and its state would diverge.
-async fn raise_level(storage: &Storage, common: &mut CommonVersion) -> Result<(), NamingError> {
+async fn raise_level(storage: &Storage, wanted: u32, common: &mut CommonVersion) -> Result<(), NamingError> {
     let (report, versions) = (storage.shell.report().await, storage.shell.versions());
     let Some(members) = report.groups.first().map(|group| group.configuration.members()) else {
         return Ok(());
@@ -50,7 +61,8 @@ async fn raise_level(storage: &Storage, common: &mut CommonVersion) -> Result<()
     let oldest = common.observe(report.id, members, &versions);
 
     for (level, version) in LEVELS {
-        if storage.shell.leads(GROUP) && level > storage.view.layout().level && version <= oldest {
+        let is_next = level > storage.view.layout().level && level <= wanted;
+        if storage.shell.leads(GROUP) && is_next && version <= oldest {
             return storage.names.execute(command::Kind::Level(level)).await.map(drop);
         }
     }
@@ -75,7 +87,7 @@ async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Re
         None => {
             is_known
                 && layout.unbalanced_after.is_some()
-                && counts.staying_queue.load(Ordering::Relaxed) < QUEUED_MAX
+                && view.copies_under_way(|node| storage.peers.health.is_down(node)) < QUEUED_MAX
         }
     };
     if is_due {
@@ -85,17 +97,26 @@ async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Re
 }
 
 /// Members that create a cluster from `--peers` all vote at first. With an operator, it chooses the voters.
-async fn limit_voters(storage: &Storage) {
-    if storage.settings.member.peers.as_ref().is_none_or(|peers| peers.len() <= VOTERS_MAX.into()) {
+async fn limit_voters(storage: &Storage, common: &mut CommonVersion) {
+    let members = storage.settings.member.peers.as_ref().map_or(0, BTreeMap::len);
+    let most = admin::voters(members.try_into().unwrap_or(u16::MAX));
+    if members == usize::from(most) {
         return;
     }
+
     let report = storage.shell.report().await;
     let (Some(cluster), Some(group)) = (report.cluster, report.groups.first()) else { return };
     let now = &group.configuration;
+    if most < VOTERS_MAX
+        && common.observe(report.id, now.members(), &storage.shell.versions()) < THREE_OF_FOUR_VERSION
+    {
+        return;
+    }
+
     let all = now.members().into_iter().filter_map(|id| Some((id, now.addresses.get(&id)?.clone())));
-    let (voters, learners): (Vec<_>, Vec<_>) = all.partition(|(id, _)| id.ordinal < VOTERS_MAX);
+    let (voters, learners): (Vec<_>, Vec<_>) = all.partition(|(id, _)| id.ordinal < most);
     // Fewer voters if `--peers` skips ordinals, which would be a surprise.
-    if now.voters.len() > voters.len() && voters.len() == usize::from(VOTERS_MAX) {
+    if now.voters.len() > voters.len() && voters.len() == usize::from(most) {
         let change = GroupChange { group: GROUP, expected: group.configuration_index, voters, learners };
         let _ = storage.shell.command(MemberCommand::Change { cluster, groups: vec![change] }).await;
     }

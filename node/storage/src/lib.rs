@@ -7,6 +7,7 @@
 //! | `exchange` | HTTP between members: blocks and health checks |
 //! | `upload`, `read`, `download` | write a block to all its owners at once; read it from any of them, with checksums |
 //! | `repair`, `sweep`, `scrub` | fetch missing copies; delete unused blocks; find missing and damaged copies |
+//! | `absence` | files with copies on members that are down |
 //! | `pins` | the blocks that downloads still need |
 //! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
 //! | `backup` | sends blocks to a bucket, and fetches them from there |
@@ -16,6 +17,7 @@
 //!
 //! A file exists only after a majority of its copies is on disk. Not in this crate: consensus, Kubernetes.
 
+mod absence;
 mod backup;
 pub mod blocks;
 mod clock;

@@ -20,6 +20,8 @@ pub(crate) struct Metrics {
     repaired: Counter,
     scrubbed: Counter,
     scrub_lag: Gauge,
+    /// Files with too few copies on the members that are up. 0 while all are up.
+    short_files: AtomicU64,
     s3_requests: Family<[(&'static str, String); 2], Counter>,
 }
 
@@ -54,6 +56,10 @@ impl Metrics {
         self.scrub_lag.set(lag.as_secs().try_into().unwrap_or(i64::MAX));
     }
 
+    pub(crate) fn set_short_files(&self, files: u64) {
+        self.short_files.store(files, Ordering::Relaxed);
+    }
+
     pub(crate) fn s3_answered(&self, operation: &str, status: u16) {
         self.s3_requests
             .get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())])
@@ -66,8 +72,10 @@ impl Metrics {
         registry.register("storage_files", "Files of the cluster", gauge(&counts.files));
         registry.register("storage_objects", "Objects in all buckets", gauge(&counts.objects));
         registry.register("storage_copies", "Copies on this member", gauge(&counts.held));
-        let help = "Files and blocks of objects with too few copies";
-        registry.register("storage_under_replicated_files", help, gauge(&counts.under_replicated));
+        let help = "Files and blocks of objects with too few copies on the members that are up";
+        let short =
+            counts.under_replicated.load(Ordering::Relaxed).max(self.short_files.load(Ordering::Relaxed));
+        registry.register("storage_under_replicated_files", help, ConstGauge::new(short));
         registry.register(
             "storage_lost_files",
             "Files and blocks of objects without a good copy",

@@ -149,6 +149,15 @@ impl NamingClient {
         }
     }
 
+    /// None if the subject of the query is not known.
+    pub(crate) async fn count(&self, query: query::Kind) -> Result<Option<u64>, NamingError> {
+        match self.query(query).await? {
+            answer::Kind::Count(count) => Ok(Some(count)),
+            answer::Kind::NotFound(()) => Ok(None),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
     /// None if the changes that the query asks for are no longer known.
     pub(crate) async fn records(&self, query: query::Kind) -> Result<Option<Records>, NamingError> {
         match self.query(query).await? {

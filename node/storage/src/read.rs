@@ -17,6 +17,8 @@ use crate::storage::Storage;
 
 /// A connection that fails sooner was closed before, and its member has not stalled.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
+/// A client waits so long for a chunk before another copy is asked.
+const LATE_AFTER: Duration = Duration::from_millis(500);
 
 pub(crate) struct Reader {
     storage: Arc<Storage>,
@@ -28,6 +30,8 @@ pub(crate) struct Reader {
     copies: VecDeque<u16>,
     /// Those that have failed at the current chunk.
     failed: NodeSet,
+    /// Those that were late once. When their turn comes again, they get all their time.
+    late: NodeSet,
     /// Whether the record was read again for the current chunk.
     is_refreshed: bool,
     open: Option<(u16, Source)>,
@@ -85,6 +89,7 @@ impl Reader {
             held: file.held,
             copies: best_first(storage, file, NodeSet::default()),
             failed: NodeSet::default(),
+            late: NodeSet::default(),
             is_refreshed: false,
             open: None,
             next: first,
@@ -114,12 +119,19 @@ impl Reader {
         loop {
             let has_waited = matches!(self.open, Some((_, Source::Remote { .. })));
             let began = Instant::now();
-            let (node, mut source) = match self.open.take() {
-                Some(open) => open,
-                None => self.open_next().await?,
+            let (node, source) = match self.open.take() {
+                Some((node, source)) => (node, Some(source)),
+                None => (self.next_copy().await.ok_or_else(|| self.explain())?, None),
             };
-            match source.chunk(self.next, length).await {
-                Ok(mut chunk) => {
+            let Some(read) = self.read_in_time(node, source, length).await else {
+                self.storage.peers.health.record_late(node, LATE_AFTER);
+                self.late.insert(node);
+                self.copies.push_back(node);
+                continue;
+            };
+
+            match read {
+                Ok((source, mut chunk)) => {
                     self.next += 1;
                     if let Source::Remote { block, chunks_left: 0, .. } = source {
                         block.close().await;
@@ -144,16 +156,38 @@ impl Reader {
         }
     }
 
-    async fn open_next(&mut self) -> Result<(u16, Source), String> {
-        while let Some(node) = self.next_copy().await {
-            match self.open(node).await {
-                Ok(source) => return Ok((node, source)),
-                Err(error) => self.failed(node, &error),
-            }
+    /// None if a client's chunk is late, and another copy is worth a try.
+    async fn read_in_time(
+        &self,
+        node: u16,
+        source: Option<Source>,
+        length: usize,
+    ) -> Option<Result<(Source, Bytes), ReadError>> {
+        let read = async {
+            let mut source = match source {
+                Some(source) => source,
+                None => self.open(node).await?,
+            };
+            source.chunk(self.next, length).await.map(|chunk| (source, chunk))
+        };
+
+        let is_promising = |node: u16| {
+            self.held.contains(node) && !self.late.contains(node) && !self.storage.peers.health.is_down(node)
+        };
+        if self.client_end.is_some()
+            && !self.late.contains(node)
+            && self.copies.iter().copied().any(is_promising)
+        {
+            tokio::time::timeout(LATE_AFTER, read).await.ok()
+        } else {
+            Some(read.await)
         }
+    }
+
+    fn explain(&self) -> String {
         let why =
             if self.errors.is_empty() { "no member has a copy".to_owned() } else { self.errors.join("; ") };
-        Err(format!("cannot read any copy of the file: {why}"))
+        format!("cannot read any copy of the file: {why}")
     }
 
     /// The copies may have moved since the record was read.

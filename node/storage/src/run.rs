@@ -35,6 +35,10 @@ pub struct Settings {
     pub health_timeout: Duration,
     /// Longest time without progress of one copy of an upload.
     pub replication_timeout: Duration,
+    /// If a member is down for so long, others get further copies of its files.
+    pub replace_after: Option<Duration>,
+    /// A member takes such copies until its volume is so full.
+    pub replace_fill_percent: u64,
     /// Blocks without a file are deleted after this time.
     pub sweep_after: Duration,
     /// Bytes of the volume that files may not use. By default, it depends on the size of the volume.
@@ -77,6 +81,9 @@ impl Settings {
             recovery_interval: Duration::from_secs(30),
             health_timeout: Duration::from_secs(2),
             replication_timeout: Duration::from_secs(30),
+            replace_after: None,
+            // Below the warning that a volume is nearly full.
+            replace_fill_percent: 80,
             // Much longer than the seconds between writing the copies of a file and registering it.
             sweep_after: Duration::from_hours(1),
             reserve_bytes: None,

@@ -35,7 +35,7 @@ struct Position {
 
 pub(crate) async fn keep_scrubbing(storage: &Arc<Storage>) {
     storage.view.upgraded().await;
-    while check_existence(storage).await.is_err() {
+    while !storage.is_registered() || check_existence(storage).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
     let (interval, path) = (storage.settings.scrub_interval, storage.store.folder().join("scrub"));
@@ -131,6 +131,11 @@ pub(crate) async fn report_damage(
     key: Uuid,
     why: &str,
 ) -> Result<(), NamingError> {
+    // The listed copies are those of the previous volume. The registration queues them, as part of the refill.
+    if node == storage.view.node && !storage.is_registered() {
+        return Ok(());
+    }
+
     if storage.names.damaged(node, key, why).await? {
         tracing::warn!(file = %key, node = node + 1, error = why, "a copy is missing or damaged");
         storage.metrics.damaged();

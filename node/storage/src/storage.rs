@@ -27,7 +27,7 @@ use crate::naming::message::NodeSummary;
 use crate::pins::Pins;
 use crate::repair::Repair;
 use crate::upload::Paces;
-use crate::{Settings, backup, leader, mysql, s3, scrub, service, sweep, usage};
+use crate::{Settings, absence, backup, leader, mysql, s3, scrub, service, sweep, usage};
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The member that receives an upload ends it if its client is too slow. The slowest client that it accepts needs
@@ -146,12 +146,23 @@ impl Storage {
     }
 
     /// Whether this incarnation is registered with the naming service.
-    fn is_registered(&self) -> bool {
+    pub(crate) fn is_registered(&self) -> bool {
         let own = *self.identity.borrow();
         own.is_some_and(|own| {
             let nodes = self.view.nodes();
             nodes.iter().any(|node| node.ordinal == self.view.node && node.incarnation == own.incarnation)
         })
+    }
+
+    /// The fourth member stays a learner as long as only the first three vote.
+    async fn must_vote(&self) -> bool {
+        const FOURTH: u16 = 3;
+        if self.view.node != FOURTH {
+            return self.view.node < VOTERS_MAX;
+        }
+
+        let report = self.shell.report().await;
+        report.groups.iter().flat_map(|group| &group.configuration.voters).any(|id| id.ordinal >= FOURTH)
     }
 
     /// Raft also works over connections that the other members open. Uploads need connections from this one.
@@ -227,7 +238,7 @@ impl Role for Storage {
         if self.view.layout().restoring {
             return Err("the cluster is being restored from a backup".into());
         }
-        if self.view.node < VOTERS_MAX {
+        if self.must_vote().await {
             shell.serves_and_votes(self.group_word()).await?;
         } else {
             shell.serves(self.group_word()).await?;
@@ -242,9 +253,12 @@ impl Role for Storage {
         Ok(())
     }
 
-    /// Copies that keep failing do not block a rolling restart, because a restart may fix them.
+    /// Copies that keep failing do not block a rolling restart, because a restart may fix them. Nor do those that
+    /// uploads keep queueing for a slow member, as long as it keeps up.
     fn hold(&self) -> Option<String> {
-        match self.view.counts.pending() {
+        let counts = &self.view.counts;
+        let missing = if self.repair.keeps_up() { &counts.own_refill } else { &counts.own_pending };
+        match missing.load(Ordering::Relaxed) {
             0 => None,
             1 => Some("1 copy of a file is missing.".to_owned()),
             copies => Some(format!("{copies} copies of files are missing.")),
@@ -260,6 +274,7 @@ impl Role for Storage {
             keep_registered(Arc::clone(&self)),
             self.keep_checking_members(),
             self.repair.keep_repairing(&self),
+            absence::keep_counting(&self),
             sweep::keep_sweeping(&self),
             scrub::keep_scrubbing(&self),
             leader::keep_leading(&self),

@@ -23,6 +23,11 @@ impl Usage {
     fn is_nearly_full(self) -> bool {
         self.used >= self.limit - self.limit / 10
     }
+
+    /// Whether at most `percent` are used with `more`.
+    pub(crate) fn stays_within(self, more: u64, percent: u64) -> bool {
+        self.used.saturating_add(more) <= (self.limit / 100).saturating_mul(percent)
+    }
 }
 
 /// Blocks while it reads the state of the volume.

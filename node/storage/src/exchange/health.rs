@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::DiskSpace;
 
@@ -17,6 +17,8 @@ pub(crate) struct NodeHealth {
     pub(crate) latency: Duration,
     /// It has answered a health check since this member started.
     pub(crate) was_reached: bool,
+    /// The first failed health check since it last answered one.
+    pub(crate) silent_since: Option<Instant>,
     /// It has come back by a request of its own, and has not answered a health check since.
     is_unconfirmed: bool,
 }
@@ -54,6 +56,7 @@ impl Health {
                 space,
                 latency,
                 was_reached: true,
+                silent_since: None,
                 is_unconfirmed: false,
             };
         });
@@ -74,7 +77,17 @@ impl Health {
     }
 
     pub(crate) fn record_failure(&self, node: u16) {
-        self.change(node, |seen| seen.up = false);
+        self.change(node, |seen| {
+            seen.up = false;
+            seen.silent_since.get_or_insert_with(Instant::now);
+        });
+    }
+
+    /// Reads prefer the other members until its health checks have brought the average down again.
+    pub(crate) fn record_late(&self, node: u16, waited: Duration) {
+        if let Some(seen) = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&node) {
+            seen.latency = seen.latency.max(waited);
+        }
     }
 
     fn change(&self, node: u16, change: impl FnOnce(&mut NodeHealth)) {

@@ -1,6 +1,6 @@
 //! The records of all files, with their index by name, their totals, and the keys that changed last.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use prost::Message;
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::file::{File, is_object_block};
 use super::message;
-use super::node_set::ORDINALS_MAX;
+use super::node_set::{NodeSet, ORDINALS_MAX};
 use super::table::{Record, Table};
 
 /// A reader that is further behind must read all files again.
@@ -59,20 +59,43 @@ pub(super) struct Totals {
     pub(super) lost: BTreeSet<Uuid>,
     /// Copies by member.
     pub(super) held: [u64; ORDINALS_MAX as usize],
+    /// Files by the members that have them, and by the number of copies that they should have.
+    by_holders: BTreeMap<(u64, u32), u64>,
 }
 
 impl Default for Totals {
     fn default() -> Self {
-        Self { size_bytes: 0, under_replicated: 0, lost: BTreeSet::new(), held: [0; _] }
+        Self {
+            size_bytes: 0,
+            under_replicated: 0,
+            lost: BTreeSet::new(),
+            held: [0; _],
+            by_holders: BTreeMap::new(),
+        }
     }
 }
 
 impl Totals {
+    /// The files that have too few copies on the other members.
+    pub(super) fn short_without(&self, nodes: NodeSet) -> u64 {
+        let short =
+            self.by_holders.iter().filter(|((held, copies), _)| (held & !nodes.0).count_ones() < *copies);
+        short.map(|(_, files)| files).sum()
+    }
+
     fn count(&mut self, file: &File, is_added: bool) {
         let change = |total: &mut u64, by: u64| *total = if is_added { *total + by } else { *total - by };
         change(&mut self.size_bytes, file.size_bytes);
         change(&mut self.under_replicated, (file.held.count() < file.copies).into());
         file.held.iter().for_each(|node| change(&mut self.held[usize::from(node)], 1));
+
+        let holders = (file.held.0, file.copies);
+        let alike = self.by_holders.entry(holders).or_default();
+        change(alike, 1);
+        if *alike == 0 {
+            self.by_holders.remove(&holders);
+        }
+
         if file.held.count() == 0 && is_added {
             self.lost.insert(file.key);
         } else {

@@ -67,7 +67,12 @@ impl Naming {
 
     fn update_counts(&self) {
         let (counts, totals) = (&self.view.counts, &self.files.totals);
-        let staying = self.nodes.keys().filter(|node| !self.layout.is_leaving(**node));
+        for node in self.nodes.keys() {
+            let untried = self.queue.len_of(*node) - self.queue.tally(*node).retried;
+            counts.untried.of(*node).store(untried as u64, Ordering::Relaxed);
+        }
+
+        let own = self.queue.tally(self.view.node);
         for (count, value) in [
             (&counts.files, self.files.named() as u64),
             (&counts.objects, self.buckets.objects.len() as u64),
@@ -78,7 +83,8 @@ impl Naming {
             (&counts.lost, self.lost()),
             (&counts.held, totals.held.get(usize::from(self.view.node)).copied().unwrap_or(0)),
             (&counts.emptied, self.emptied().count().into()),
-            (&counts.staying_queue, staying.map(|node| self.queue.len_of(*node) as u64).sum()),
+            (&counts.own_pending, (self.queue.len_of(self.view.node) - own.failed) as u64),
+            (&counts.own_refill, (own.refill - own.failed) as u64),
             (&counts.queue, self.queue.len() as u64),
             (&counts.failed, self.queue.failed() as u64),
             (&counts.deleted, self.deleted.len() as u64),

@@ -42,6 +42,21 @@ impl Layout {
         Some(most.min(self.members.unwrap_or(u32::MAX)))
     }
 
+    /// The members that get the copies of this file.
+    pub(crate) fn first(&self, key: Uuid, nodes: NodeSet, copies: u32) -> NodeSet {
+        self.rank(key, nodes).into_iter().take(copies as usize).collect()
+    }
+
+    /// The members that get a further copy of this file, because others are absent.
+    pub(crate) fn substitutes(&self, key: Uuid, staying: NodeSet, copies: u32) -> NodeSet {
+        if staying.0 & self.absent == 0 {
+            return NodeSet::default();
+        }
+
+        let present = self.first(key, NodeSet(staying.0 & !self.absent), copies);
+        NodeSet(present.0 & !self.first(key, staying, copies).0)
+    }
+
     /// The members in the order in which they get copies of this file. No zone gets a second copy before all have one.
     pub fn rank(&self, key: Uuid, nodes: NodeSet) -> Vec<u16> {
         let mut ranked: Vec<u16> = nodes.iter().collect();

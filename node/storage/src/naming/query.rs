@@ -12,6 +12,8 @@ use super::message::{
     Files, Held, Keys, List, NodeSummary, Reason, Records, RowList, RowStatus, Rows, Strays, SummaryList,
     Work, WorkList, answer, query,
 };
+use super::node_set::NodeSet;
+use super::queue::Row;
 use super::state::{Naming, Outcome, invalid, ordinal, refused};
 
 /// Files that a query for records looks at, so that it does not delay other requests.
@@ -33,6 +35,12 @@ impl Naming {
             }
             query::Kind::Changes(index) => self.changes(index).map_or(not_found, answer::Kind::Records),
             query::Kind::Scan(after) => answer::Kind::Records(self.scan(&after)),
+            query::Kind::Refill(copy) => {
+                self.current_node(&copy).map_or(not_found, |node| answer::Kind::Count(self.refill(node)))
+            }
+            query::Kind::ShortWithout(nodes) => {
+                answer::Kind::Count(self.files.totals.short_without(NodeSet(nodes)))
+            }
             query::Kind::Object(query) => {
                 let unknown = || refused(Reason::Unsupported, "this version does not support the query");
                 answer::Kind::Objects(self.read_objects(query.read.ok_or_else(unknown)?)?)
@@ -138,6 +146,14 @@ impl Naming {
             under_replicated: totals.under_replicated,
             lost: self.lost(),
         }
+    }
+
+    /// Files without a good copy do not count: waiting does not bring them back. Nor do the copies that uploads keep
+    /// queueing for a slow member.
+    fn refill(&self, node: u16) -> u64 {
+        let is_counted = |key: &&Uuid| self.queue.get(node, **key).is_some_and(Row::may_refill);
+        let lost = self.files.totals.lost.iter().filter(is_counted).count();
+        (self.queue.tally(node).refill - lost) as u64
     }
 
     fn held(&self, Held { node, after, until }: &Held) -> Records {

@@ -11,6 +11,8 @@ use super::node_set::ORDINALS_MAX;
 
 /// After so many attempts a copy is listed as failed. Retries continue.
 const RETRIES_UNTIL_FAILED: u32 = 5;
+/// The error of a copy that was lost with a volume, until an attempt fails.
+pub(super) const NEW_VOLUME: &str = "the member has a new volume";
 const BACKOFF_MS: u64 = 1000;
 const BACKOFF_MS_MAX: u64 = 60_000;
 
@@ -27,6 +29,11 @@ pub(super) struct Row {
 impl Row {
     pub(super) fn status(&self) -> RowStatus {
         if self.retries >= RETRIES_UNTIL_FAILED { RowStatus::Failed } else { RowStatus::Pending }
+    }
+
+    /// Whether the copy may have been lost with a volume. After a failure, the row does not tell.
+    pub(super) fn may_refill(&self) -> bool {
+        self.retries > 0 || *self.error == *NEW_VOLUME
     }
 
     /// The backoff doubles after each failure.
@@ -61,12 +68,32 @@ impl Row {
     }
 }
 
+/// Numbers of a member's open rows. Each includes the next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// See [`Row::may_refill`].
+    pub(super) refill: usize,
+    pub(super) retried: usize,
+    /// Those that are listed as failed.
+    pub(super) failed: usize,
+}
+
+impl Tally {
+    fn count(&mut self, row: &Row, is_added: bool) {
+        let change = |total: &mut usize, holds: bool| {
+            *total = if is_added { *total + usize::from(holds) } else { *total - usize::from(holds) };
+        };
+        change(&mut self.refill, row.may_refill());
+        change(&mut self.retried, row.retries > 0);
+        change(&mut self.failed, row.status() == RowStatus::Failed);
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The open rows, by member, then by file.
     open: BTreeMap<u16, BTreeMap<Uuid, Row>>,
-    /// Number of open rows that are listed as failed.
-    failed: usize,
+    tallies: BTreeMap<u16, Tally>,
     /// Oldest first.
     pub(super) completed: VecDeque<(u16, Uuid, Row)>,
 }
@@ -80,8 +107,13 @@ impl Queue {
         self.open.get(&node).map_or(0, BTreeMap::len)
     }
 
+    /// Number of open rows that are listed as failed.
     pub(super) fn failed(&self) -> usize {
-        self.failed
+        self.tallies.values().map(|tally| tally.failed).sum()
+    }
+
+    pub(super) fn tally(&self, node: u16) -> Tally {
+        self.tallies.get(&node).copied().unwrap_or_default()
     }
 
     pub(super) fn get(&self, node: u16, key: Uuid) -> Option<&Row> {
@@ -100,13 +132,13 @@ impl Queue {
 
     /// The row must be new.
     pub(super) fn insert(&mut self, node: u16, key: Uuid, row: Row) {
-        self.failed += usize::from(row.status() == RowStatus::Failed);
+        self.tallies.entry(node).or_default().count(&row, true);
         self.open.entry(node).or_default().insert(key, row);
     }
 
     pub(super) fn remove(&mut self, node: u16, key: Uuid) -> Option<Row> {
         let row = self.open.get_mut(&node)?.remove(&key)?;
-        self.failed -= usize::from(row.status() == RowStatus::Failed);
+        self.tallies.entry(node).or_default().count(&row, false);
         Some(row)
     }
 }

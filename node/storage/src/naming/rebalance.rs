@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::file::File;
-use super::message::{Arrange, Reason, SPARSE_LEVEL};
+use super::message::{ABSENT_LEVEL, Arrange, Reason};
 use super::node_set::{NodeSet, ORDINALS_MAX};
 use super::state::{DONE, Naming, Outcome, invalid, refused};
 
@@ -17,7 +17,7 @@ const STEP_FILES: usize = 1024;
 
 impl Naming {
     pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
-        if level > SPARSE_LEVEL {
+        if level > ABSENT_LEVEL {
             return Err(refused(Reason::Unsupported, "this version does not support the level"));
         }
         if level > self.layout.level {
@@ -29,7 +29,8 @@ impl Naming {
         DONE
     }
 
-    pub(super) fn arrange(&mut self, Arrange { expected, members, zones, copies }: Arrange) -> Outcome {
+    pub(super) fn arrange(&mut self, arrange: Arrange) -> Outcome {
+        let Arrange { expected, members, zones, copies, absent } = arrange;
         if expected.is_some_and(|expected| expected != self.layout.version) {
             return Err(refused(Reason::Replaced, "the layout has changed"));
         }
@@ -44,6 +45,7 @@ impl Naming {
         self.layout.members = members.or(before.members);
         self.layout.zones.extend(zones);
         self.layout.copies.extend(copies);
+        self.layout.absent = absent.filter(|_| before.level >= ABSENT_LEVEL).unwrap_or(before.absent);
         if self.layout != before {
             self.layout_changed();
         }
@@ -104,8 +106,10 @@ impl Naming {
             for node in lacking {
                 self.enqueue(node, file, at_ms, &why);
             }
-        } else if file.owners != wanted && !is_checked && wanted.count() == copies {
-            let checker = self.layout.rank(file.key, wanted)[0];
+        } else if file.owners != wanted && !is_checked && wanted.count() >= copies {
+            let ranked = self.layout.rank(file.key, wanted);
+            let present = ranked.iter().find(|node| !NodeSet(self.layout.absent).contains(**node));
+            let checker = *present.unwrap_or(&ranked[0]);
             self.enqueue(checker, file, at_ms, &"the copy is checked before another one is deleted".into());
         }
         true
@@ -114,7 +118,7 @@ impl Naming {
     /// `checked` has just confirmed its copy.
     pub(super) fn delete_extra_copies(&mut self, checked: u16, file: &mut File) {
         let Some((copies, wanted)) = self.wanted(file.key) else { return };
-        let is_complete = wanted.count() == copies && wanted.iter().all(|node| file.held.contains(node));
+        let is_complete = wanted.count() >= copies && wanted.iter().all(|node| file.held.contains(node));
         if is_complete && wanted.contains(checked) {
             file.copies = copies;
             file.owners
@@ -124,11 +128,13 @@ impl Naming {
         }
     }
 
-    /// The number of copies, and the members for them, of which there may be too few.
+    /// The number of copies, and the members for them, of which there may be too few. Absent members stay among them,
+    /// so their copies are never given up.
     fn wanted(&self, key: Uuid) -> Option<(u32, NodeSet)> {
         let staying = self.staying();
         let copies = self.layout.wanted_copies(staying)?;
-        Some((copies, self.layout.rank(key, staying).into_iter().take(copies as usize).collect()))
+        let substitutes = self.layout.substitutes(key, staying, copies);
+        Some((copies, NodeSet(self.layout.first(key, staying, copies).0 | substitutes.0)))
     }
 
     fn staying(&self) -> NodeSet {

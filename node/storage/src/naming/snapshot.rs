@@ -8,13 +8,13 @@ use quartet_replica::{CorruptSnapshot, Pieces};
 use uuid::Uuid;
 
 use super::file::File;
-use super::message::{DeletedBlock, LEVEL, Layout, RowStatus, SPARSE_LEVEL, Snapshot};
+use super::message::{ABSENT_LEVEL, DeletedBlock, LEVEL, Layout, RowStatus, Snapshot};
 use super::queue::Row;
 use super::state::Naming;
 use super::view::KnownNode;
 
 /// The snapshot version of each level.
-const VERSIONS: [u32; 4] = [1, 2, 3, 4];
+const VERSIONS: [u32; 5] = [1, 2, 3, 4, 5];
 /// Records in one piece of a snapshot.
 const PIECE_RECORDS: usize = 1024;
 
@@ -68,7 +68,7 @@ pub(crate) fn files_in(snapshot: Pieces) -> impl Iterator<Item = Result<File, Co
 impl Naming {
     pub(super) fn encode(&self) -> Pieces {
         let layout = self.layout.is_upgraded().then(|| self.layout.clone());
-        let version = VERSIONS[self.layout.level.min(SPARSE_LEVEL) as usize];
+        let version = VERSIONS[self.layout.level.min(ABSENT_LEVEL) as usize];
         let mut pieces = Pieces::encoded(&Snapshot { version, layout, ..Snapshot::default() });
         append(&mut pieces, self.nodes.values().map(KnownNode::message), |part| &mut part.nodes);
         self.files.records.pages().for_each(|page| pieces.push(page));

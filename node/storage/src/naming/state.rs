@@ -13,7 +13,7 @@ use super::message::{
 };
 use super::node_set::ORDINALS_MAX;
 use super::objects::Buckets;
-use super::queue::{Queue, Row};
+use super::queue::{NEW_VOLUME, Queue, Row};
 use super::view::{KnownNode, View};
 
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ impl Naming {
             Some(before) if before.incarnation == incarnation => {}
             Some(_) => {
                 let lost = |file: &File| file.held.contains(ordinal);
-                self.enqueue_all(ordinal, lost, at_ms, "the member has a new volume");
+                self.enqueue_all(ordinal, lost, at_ms, NEW_VOLUME);
                 self.deleted.retain(|(holder, _)| *holder != ordinal);
             }
             None if self.layout.is_upgraded() => self.layout_changed(),
@@ -255,7 +255,7 @@ impl Naming {
     }
 
     /// The ordinal of the member, if the copy's incarnation is still current.
-    fn current_node(&self, copy: &Copy) -> Option<u16> {
+    pub(super) fn current_node(&self, copy: &Copy) -> Option<u16> {
         let node = ordinal(copy.node)?;
         let known = self.nodes.get(&node)?;
         (known.incarnation.as_bytes() == copy.incarnation.as_slice()).then_some(node)

@@ -171,6 +171,39 @@ fn copies_on_a_lost_volume_do_not_count() {
 }
 
 #[test]
+fn a_refill_counts_the_lost_copies_that_can_be_fetched() {
+    let mut fixture = Fixture::new();
+    for key in 1..=3 {
+        fixture.register(key, "a", &[0, 1]);
+    }
+    let refill = |fixture: &Fixture, node, id| fixture.ask(query::Kind::Refill(copy(node, id)));
+    assert_eq!([refill(&fixture, 1, 1), refill(&fixture, 1, 9)], [Reply::Count(0), Reply::NotFound(())]);
+
+    fixture.join(1, 9);
+    fixture.register(4, "left behind by an upload", &[0, 2]);
+    let failed = vec![Failed { node: 1, key: bytes(1), error: "no".into() }];
+    fixture.run(command::Kind::Progress(Progress { by: Some(copy(1, 9)), failed, ..Progress::default() }));
+    assert_eq!(refill(&fixture, 1, 9), Reply::Count(3));
+
+    fixture.progress(2, &[1], &[], &[]);
+    fixture.join(0, 9);
+    assert_eq!(refill(&fixture, 1, 9), Reply::Count(1), "files 2 and 3 have no copy");
+}
+
+#[test]
+fn copies_that_have_failed_or_whose_member_is_down_are_not_under_way() {
+    let mut fixture = Fixture::new();
+    for (key, held) in [(1, [0, 1]), (2, [0, 1]), (3, [0, 2])] {
+        fixture.register(key, "a", &held);
+    }
+    assert_eq!(fixture.view.copies_under_way(|_| false), 3);
+
+    fixture.progress(2, &[], &[1, 2], &[]);
+    assert_eq!(fixture.view.copies_under_way(|_| false), 1);
+    assert_eq!(fixture.view.copies_under_way(|node| node == 1), 0);
+}
+
+#[test]
 fn the_backoff_grows_with_each_failure() {
     let mut fixture = Fixture::new();
     fixture.register(1, "a", &[0, 2]);

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::message::{Layout, Node};
+use super::node_set::ORDINALS_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownNode {
@@ -62,13 +63,32 @@ pub struct Counts {
     pub held: AtomicU64,
     /// Leaving members that can be forgotten.
     pub emptied: AtomicU64,
-    /// Missing copies of the members that are not leaving.
-    pub staying_queue: AtomicU64,
+    /// Missing copies of each member for which no attempt has failed.
+    pub(crate) untried: PerNode,
+    /// Missing copies of this member, except those that keep failing.
+    pub(crate) own_pending: AtomicU64,
+    /// Those of them that were lost with its volume, or have failed.
+    pub(crate) own_refill: AtomicU64,
     /// Missing copies of all members.
     pub queue: AtomicU64,
     /// Missing copies that have failed repeatedly.
     pub failed: AtomicU64,
     pub deleted: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(crate) struct PerNode([AtomicU64; ORDINALS_MAX as usize]);
+
+impl Default for PerNode {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl PerNode {
+    pub(super) fn of(&self, node: u16) -> &AtomicU64 {
+        &self.0[usize::from(node)]
+    }
 }
 
 impl Counts {
@@ -100,6 +120,13 @@ impl View {
 
     pub fn layout(&self) -> Arc<Layout> {
         Arc::clone(&self.layout.borrow())
+    }
+
+    /// The queued copies that can proceed: their members stay and are up, and no attempt has failed.
+    pub(crate) fn copies_under_way(&self, is_down: impl Fn(u16) -> bool) -> u64 {
+        let staying = self.layout().staying(self.nodes().iter().map(|node| node.ordinal));
+        let up = staying.iter().filter(|node| !is_down(*node));
+        up.map(|node| self.counts.untried.of(node).load(Ordering::Relaxed)).sum()
     }
 
     /// Returns when all members support level 1.

@@ -6,34 +6,35 @@
 //! confirmation. A deletion cancels the copy of its block.
 
 mod backlog;
+mod copy;
 mod removal;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use futures::stream;
 use quartet_client::storage::Recovered;
-use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
+use tokio::sync::{Mutex, MutexGuard, Notify};
 use uuid::Uuid;
 
-use crate::blocks::batch::SMALL_BYTES;
-use crate::blocks::{BlockError, Incoming, blocking};
+use self::copy::Turns;
 use crate::exchange::Transfer;
 use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
 use crate::naming::File;
 use crate::naming::message::{Copy, Failed, Progress, Work, WorkList, answer, command, query};
-use crate::read::Reader;
 use crate::storage::Storage;
 use crate::{backup, scrub};
 
 /// Copies fetched at the same time.
 const PARALLEL_COPIES: usize = 8;
-/// Only so many of them receive a large block. More streams overflow the queue of a slow link, which then drops Raft's heartbeats.
-const PARALLEL_STREAMS: usize = 2;
+/// Copies that are fetched or wait for the journal. The small ones among them share a sync.
+const OPEN_COPIES: usize = 64;
+/// A member keeps up if it has tried all copies that were queued so long ago.
+const KEEPS_UP_WITHIN: Duration = Duration::from_secs(10);
 /// Size of a request for work, and of the confirmation.
 const BATCH_SIZE: u32 = 128;
 /// Waits so long for more work, to do it in one batch.
@@ -70,6 +71,10 @@ pub(crate) struct Repair {
     pass: Mutex<()>,
     unconfirmed: Mutex<Unconfirmed>,
     copied: AtomicU64,
+    /// The copies of the running batch that are durable.
+    made: AtomicU64,
+    /// When the last pass began that went through the whole queue of the registered incarnation.
+    passed_at: std::sync::Mutex<Option<Instant>>,
     /// The copies of the running batch that have begun, with their sources.
     transfers: std::sync::Mutex<BTreeMap<Uuid, Option<u16>>>,
 }
@@ -115,6 +120,18 @@ impl Repair {
         self.begun().iter().map(|(key, source)| Transfer { key: *key, source: *source }).collect()
     }
 
+    pub(crate) fn unconfirmed_copies(&self) -> u64 {
+        self.made.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn passed_at(&self) -> Option<Instant> {
+        *self.passed_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn keeps_up(&self) -> bool {
+        self.passed_at().is_some_and(|at| at.elapsed() < KEEPS_UP_WITHIN)
+    }
+
     fn begun(&self) -> std::sync::MutexGuard<'_, BTreeMap<Uuid, Option<u16>>> {
         self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -123,6 +140,7 @@ impl Repair {
     async fn pass(&self, storage: &Arc<Storage>, all: bool) -> Result<(u64, Option<u64>), NamingError> {
         let _only_one = self.pass.lock().await;
         let Some(by) = own_copy(storage) else { return Ok((0, None)) };
+        let began = storage.is_registered().then(Instant::now);
         let (mut failures, mut next_due, mut after) = (0, None, Vec::new());
         loop {
             let mut unconfirmed = self.pause().await;
@@ -147,11 +165,14 @@ impl Repair {
             drop(unconfirmed);
 
             if !batch.is_empty() {
+                // An earlier pass may have been canceled.
+                self.made.store(0, Ordering::SeqCst);
                 let made = self.make_copies(storage, batch).await;
                 let progress = Progress { by: Some(by.clone()), layout: list.layout, ..Progress::default() };
                 failures += self.confirm(storage, made, progress).await?;
             }
             if is_last {
+                *self.passed_at.lock().unwrap_or_else(PoisonError::into_inner) = began;
                 // Retry what failed.
                 return Ok((failures, if failures > 0 { Some(now_ms() + 1000) } else { next_due }));
             }
@@ -163,15 +184,17 @@ impl Repair {
         storage: &Arc<Storage>,
         batch: Vec<(AbortRegistration, File)>,
     ) -> Vec<(Uuid, Made)> {
-        let streams = &Semaphore::new(PARALLEL_STREAMS);
+        let turns = &Turns::default();
         let copies = batch.into_iter().map(|(registration, file)| async move {
-            let made = Abortable::new(self.make_copy(storage, &file, streams), registration).await;
-            if !matches!(made, Ok(Ok(_))) {
+            let made = Abortable::new(self.make_copy(storage, &file, turns), registration).await;
+            if matches!(made, Ok(Ok(_))) {
+                self.made.fetch_add(1, Ordering::SeqCst);
+            } else {
                 self.begun().remove(&file.key);
             }
             made.ok().map(|made| (file.key, made))
         });
-        stream::iter(copies).buffer_unordered(PARALLEL_COPIES).filter_map(std::future::ready).collect().await
+        stream::iter(copies).buffer_unordered(OPEN_COPIES).filter_map(std::future::ready).collect().await
     }
 
     /// Reports the copies that were not canceled. Returns how many of them have failed.
@@ -199,6 +222,7 @@ impl Repair {
         let copied = progress.copied.len() as u64;
         let failures = progress.failed.len() as u64;
 
+        self.made.store(0, Ordering::SeqCst);
         let confirmed = storage.names.execute(command::Kind::Progress(progress)).await;
         self.begun().clear();
         confirmed?;
@@ -206,43 +230,6 @@ impl Repair {
         self.copied.fetch_add(copied, Ordering::SeqCst);
         storage.metrics.repaired(copied);
         Ok(failures)
-    }
-
-    /// Fetches the copy from other members, and returns its source. A good block that exists here already is used: it is
-    /// from an upload that did not wait for it, or the queue only asks for a check.
-    async fn make_copy(&self, storage: &Arc<Storage>, file: &File, streams: &Semaphore) -> Made {
-        self.begun().insert(file.key, None);
-        if scrub::read_whole(storage, file).await.is_ok() {
-            // The upload may still be waiting for its last sync.
-            let (store, key) = (storage.store.clone(), file.key);
-            let sync =
-                move || store.sync(&[key]).map_err(|source| BlockError::Io { operation: "sync", source });
-            return blocking(sync).await.map(|()| None).map_err(|error| error.to_string());
-        }
-        if !storage.view.layout().restoring {
-            return self.copy_from_members(storage, file, streams).await;
-        }
-        if file.held.count() > 0
-            && let Ok(source) = self.copy_from_members(storage, file, streams).await
-        {
-            return Ok(source);
-        }
-        storage.backup.restore.fetch(storage, file).await.map(|()| None)
-    }
-
-    async fn copy_from_members(&self, storage: &Arc<Storage>, file: &File, streams: &Semaphore) -> Made {
-        let is_large = file.size_bytes > SMALL_BYTES as u64;
-        let stream = if is_large { streams.acquire().await.ok() } else { None };
-        let mut reader = Reader::new(storage, file, 0);
-        let mut incoming = Incoming::new(storage.store.clone(), file.key, true);
-        while let Some(chunk) = reader.next().await? {
-            self.begun().insert(file.key, reader.source());
-            incoming.write(chunk).await.map_err(|error| error.to_string())?;
-        }
-        drop(stream);
-
-        incoming.finish().await.map_err(|error| error.to_string())?;
-        Ok(reader.source())
     }
 }
 

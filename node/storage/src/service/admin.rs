@@ -1,20 +1,22 @@
 //! Routes on the operator's port. `quartet_client::storage::admin` has the types and the contract.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use quartet_client::storage::admin::{Arrange, MEMBERS_MAX, StorageReport, Warnings};
+use quartet_client::storage::admin::{Arrange, MEMBERS_MAX, Refill, StorageReport, Warnings};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 
 use crate::blocks::{BlockError, blocking};
+use crate::join::Identity;
 use crate::names::{GROUP, NamingError};
 use crate::naming::File;
-use crate::naming::message::{self, command};
+use crate::naming::message::{self, Reason, command, query};
 use crate::storage::Storage;
 use crate::usage;
 
@@ -25,6 +27,7 @@ const LOST_NAMES_MAX: u32 = 10;
 pub(crate) fn routes(storage: Arc<Storage>) -> Router {
     Router::new()
         .route("/v1/storage/arrange", post(arrange))
+        .route("/v1/storage/refill", get(refill))
         .route("/v1/storage/warnings", get(warnings))
         .with_state(storage)
 }
@@ -56,6 +59,29 @@ async fn read_report(storage: &Storage) -> Result<StorageReport, NamingError> {
         zones: layout.zones.into_iter().map(|(node, zone)| (ordinal(node), zone)).collect(),
         mysql: storage.settings.mysql_url_file.as_ref().map(|_| storage.mysql.report().unwrap_or_default()),
     })
+}
+
+async fn refill(State(storage): State<Arc<Storage>>) -> Result<Json<Refill>, Refusal> {
+    let own = *storage.identity.borrow();
+    let Some(Identity { incarnation, .. }) = own else { return Ok(Json(Refill::default())) };
+
+    let copy = message::Copy { node: storage.view.node.into(), incarnation: incarnation.into() };
+    let queued = match storage.names.count(query::Kind::Refill(copy)).await {
+        Err(error) if error.reason() == Some(Reason::Unsupported) => {
+            let message = "the leader has an older version";
+            return Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message, false));
+        }
+        queued => queued?,
+    };
+
+    let missing = queued.filter(|_| storage.is_registered()).map(|queued| {
+        // The query does not count what was queued before the volume was lost. The first pass makes these copies too.
+        let has_untried = storage.repair.passed_at().is_none()
+            && storage.view.counts.own_pending.load(Ordering::Relaxed) > 0;
+        // A batch of large files takes long, so its finished copies show the progress. Only confirmed ones end the refill.
+        queued.saturating_sub(storage.repair.unconfirmed_copies()).max(u64::from(queued > 0 || has_untried))
+    });
+    Ok(Json(Refill { incarnation, missing }))
 }
 
 async fn warnings(State(storage): State<Arc<Storage>>) -> Result<Json<Warnings>, Refusal> {

@@ -123,13 +123,21 @@ impl Cluster {
         member.serving.await.unwrap();
     }
 
+    pub(crate) fn admin(&self, node: u16) -> MemberClient {
+        AdminClient::new(TIMEOUT).unwrap().member(self.admin[usize::from(node)], TOKEN)
+    }
+
+    /// The address of a member's port for Raft.
+    pub(crate) fn address(&self, peer: Peer) -> Address {
+        Address { peer, address: self.peers[&peer.ordinal].clone() }
+    }
+
     /// Continues the cluster from this member alone.
     pub(crate) async fn recover(&self, ordinal: u16) {
-        let admin = AdminClient::new(TIMEOUT).unwrap().member(self.admin[usize::from(ordinal)], TOKEN);
+        let admin = self.admin(ordinal);
         until_true("the recovery is accepted", async || {
             let MemberReport { cluster, incarnation, groups, .. } = admin.report().await.unwrap();
-            let member =
-                Address { peer: Peer { ordinal, incarnation }, address: self.peers[&ordinal].clone() };
+            let member = self.address(Peer { ordinal, incarnation });
             let (cluster, last_indexes) = (successor(cluster.unwrap(), 1), vec![(0, groups[0].last_index)]);
             admin.recover(&Recover { operation: cluster, cluster, member, last_indexes }).await.is_ok()
         })

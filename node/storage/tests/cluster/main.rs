@@ -1,6 +1,7 @@
 //! Tests of a StorageCluster with three members on loopback.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails if its setup does")]
 
+mod absence;
 mod common;
 mod expiry;
 mod faults;
@@ -10,3 +11,4 @@ mod layout;
 mod limits;
 mod naming;
 mod openapi;
+mod refill;

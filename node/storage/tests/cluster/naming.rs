@@ -160,6 +160,10 @@ impl World {
                 ..Arrange::default()
             }),
             2 | 3 => Kind::Rebalance(0),
+            16 if self.random.bool() => {
+                let absent = self.random.u64(..) & self.random.u64(..1 << MEMBERS);
+                Kind::Arrange(Arrange { absent: Some(absent), ..Arrange::default() })
+            }
             4 => Kind::Delete(file.key),
             5 | 6 => {
                 let key = Uuid::from_u128(self.random.u128(..));
@@ -211,6 +215,13 @@ impl World {
             (summary.lost, summary.under_replicated),
             (count(|it| it.held == 0), count(|it| it.held.count_ones() < it.copies))
         );
+        assert_eq!(
+            self.ask(query::Kind::ShortWithout(0b101)),
+            Reply::Count(count(|it| (it.held & !0b101).count_ones() < it.copies))
+        );
+
+        let layout = state.layout.as_ref().unwrap();
+        assert!(layout.level >= 4 || layout.absent == 0, "older members would ignore it");
     }
 }
 
@@ -222,7 +233,7 @@ fn no_order_of_commands_loses_a_copy_and_all_copies_end_where_they_belong() {
         let disks = vec![BTreeSet::new(); MEMBERS as usize];
         let mut world =
             World { naming: machine(), index: 0, random: Rng::with_seed(seed), disks, late: Vec::new() };
-        world.apply(Kind::Level(if seed % 2 == 0 { 1 } else { 3 }));
+        world.apply(Kind::Level([1, 3, 4, 4][usize::try_from(seed % 4).unwrap()]));
         (0..3).for_each(|node| world.join(node, 2));
         for step in 0..800 {
             let state = world.state();
@@ -235,7 +246,7 @@ fn no_order_of_commands_loses_a_copy_and_all_copies_end_where_they_belong() {
             }
         }
         let (members, copies) = (world.random.u32(2..=MEMBERS), world.random.u32(1..3));
-        world.apply(Kind::Arrange(Arrange { members: Some(members), ..Arrange::default() }));
+        world.apply(Kind::Arrange(Arrange { members: Some(members), absent: Some(0), ..Arrange::default() }));
         (0..members).for_each(|node| world.join(node, copies));
         // The members that leave still serve their copies, but do no work.
         for node in (0..members).cycle().take(4 * members as usize) {

@@ -1,4 +1,5 @@
-// Gives a process slow syncs and a wrong clock, with LD_PRELOAD. A test changes them in the file $HOST_FAULTS.
+// Gives a process slow syncs and a wrong clock, with LD_PRELOAD. A test changes them in the file $HOST_FAULTS,
+// where it also finds the number of syncs.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -9,19 +10,21 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile struct {
+static volatile struct {
     int64_t sync_ms;
     int64_t clock_seconds;
+    uint64_t syncs;
 } *faults;
 
 __attribute__((constructor)) static void map_faults(void) {
-    int file = open(getenv("HOST_FAULTS"), O_RDONLY);
-    faults = mmap(NULL, sizeof *faults, PROT_READ, MAP_SHARED, file, 0);
+    int file = open(getenv("HOST_FAULTS"), O_RDWR);
+    faults = mmap(NULL, sizeof *faults, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (faults == MAP_FAILED) abort();
     close(file);
 }
 
 static int sync_slowly(long call, int file) {
+    __sync_fetch_and_add(&faults->syncs, 1);
     usleep(faults->sync_ms * 1000);
     return syscall(call, file);
 }

@@ -15,7 +15,7 @@ use quartet_test_support::installed::{run, tests_folder};
 /// The member behind the link.
 const FAR: usize = 2;
 
-/// The disk and the clock of a member. The file has the two numbers of `host.c`.
+/// The disk and the clock of a member. The file has the three numbers of `host.c`.
 struct Host(File);
 
 impl Host {
@@ -31,16 +31,20 @@ impl Host {
             let path = folder.join(format!("host-{ordinal}"));
             member.command.env("LD_PRELOAD", &library).env("HOST_FAULTS", &path);
 
-            let host = Self(File::create(path).unwrap());
-            host.delay_syncs(0);
-            host.shift_clock(0);
-            hosts.push(host);
+            std::fs::write(&path, [0; 3 * size_of::<i64>()]).unwrap();
+            hosts.push(Self(File::options().read(true).write(true).open(path).unwrap()));
         }
         hosts
     }
 
     fn delay_syncs(&self, delay_ms: i64) {
         self.0.write_all_at(&delay_ms.to_ne_bytes(), 0).unwrap();
+    }
+
+    fn syncs(&self) -> u64 {
+        let mut count = [0; size_of::<u64>()];
+        self.0.read_exact_at(&mut count, 2 * size_of::<i64>() as u64).unwrap();
+        u64::from_ne_bytes(count)
     }
 
     fn shift_clock(&self, seconds: i64) {

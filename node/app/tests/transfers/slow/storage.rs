@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt, stream};
 use quartet_client::storage::{NodeState, QueueStatus, StoredFile};
 use quartet_test_support::{
     Cluster, Founder, Link, MEMBERS, Speed, free_port, loopback, random, sized, until, until_true,
@@ -170,6 +171,53 @@ async fn with_random_slow_members_each_file_gets_all_copies_or_is_deleted() {
             assert!(block.starts_with(&content(bytes)), "member {member} has another content of {key}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_copies_share_their_syncs() {
+    const FILES: u64 = 400;
+    let mut files = Files::start(&[]).await;
+    files.cluster.kill(FAR);
+    leader(&files.cluster).await;
+    let client = files.cluster.storage(0);
+    let puts = stream::iter(0..FILES).map(|_| client.put("missed", content(SMALL_BYTES)));
+    puts.buffer_unordered(16).for_each(async |stored| drop(stored.unwrap())).await;
+
+    let (began, before) = (Instant::now(), files.hosts[FAR].syncs());
+    files.hosts[FAR].delay_syncs(200);
+    files.cluster.start_member(FAR);
+    until_true("the member has its copies", async || {
+        client.replication_queue(Some(QueueStatus::Pending)).await.is_ok_and(|queue| queue.total == 0)
+    })
+    .await;
+
+    let syncs = files.hosts[FAR].syncs() - before;
+    println!("{FILES} copies with {syncs} syncs in {:.2?}", began.elapsed());
+    assert!(syncs < FILES / 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_copy_is_read_from_another_member() {
+    // The member that does not send its copy still counts as up, as with a disk that hangs.
+    let files = Files::start(&["--copies=2", "--health-timeout=10m"]).await;
+    let key = until("a file has no copy on member 0", async || {
+        let key = files.put(0, "healthy", SMALL_BYTES).await.file_key;
+        (!files.block(0, key).exists()).then_some(key)
+    })
+    .await;
+
+    for hanging in [1, FAR, 1] {
+        files.links[hanging].set(Speed::Held);
+        let began = Instant::now();
+        let read = files.cluster.storage(0).get(key).await.unwrap().bytes().await.unwrap();
+        println!("member {hanging} hangs: read in {:.2?}", began.elapsed());
+        assert_eq!(read, content(SMALL_BYTES));
+        files.links[hanging].set(Speed::Full);
+    }
+    assert!(
+        !files.cluster.members[0].output().contains("cannot read a copy"),
+        "a read waited for its timeout"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

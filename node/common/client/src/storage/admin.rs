@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /v1/member` | the leader's report contains a [`StorageReport`] |
 //! | `GET /v1/storage/warnings` | [`Warnings`] |
+//! | `GET /v1/storage/refill` | [`Refill`] |
 //! | `POST /v1/storage/arrange` [`Arrange`] | sets which members hold copies, and their zones |
 
 use std::collections::BTreeMap;
@@ -16,6 +17,14 @@ use crate::admin::{AdminError, MemberClient};
 pub const MEMBERS_MAX: u16 = 32;
 /// Members with this ordinal or a higher one hold copies and serve clients, but stay learners of the naming service.
 pub const VOTERS_MAX: u16 = 5;
+/// From this [level](crate::about::About::level) on, the last of four members is ready without a vote.
+pub const THREE_OF_FOUR_LEVEL: u32 = 3;
+
+/// How many of so many members vote: those with the lowest ordinals. Four voters would tolerate no more failures than
+/// three, and two of them share one of three zones.
+pub fn voters(members: u16) -> u16 {
+    if members == 4 { 3 } else { members.min(VOTERS_MAX) }
+}
 
 /// The result of a linearizable read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +91,21 @@ pub struct Warnings {
     pub disabled_rules: Vec<String>,
 }
 
+/// What a member still lacks after its volume was replaced. The result of a linearizable read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Refill {
+    pub incarnation: Uuid,
+    /// Copies to fetch, except those of files without a good copy. None until this incarnation is registered.
+    pub missing: Option<u64>,
+}
+
 impl MemberClient {
+    /// The answer is 404 if the member or its leader has an older version.
+    pub async fn refill(&self) -> Result<Refill, AdminError> {
+        self.ask("/v1/storage/refill").await
+    }
+
     /// Older versions answer 404.
     pub async fn storage_warnings(&self) -> Result<Warnings, AdminError> {
         self.ask("/v1/storage/warnings").await

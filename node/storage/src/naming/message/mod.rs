@@ -22,6 +22,9 @@ pub const RULES_LEVEL_VERSION: u16 = 7;
 /// The same for "level 3": a member that is away gets no record of a block that it has never confirmed.
 pub(crate) const SPARSE_LEVEL: u32 = 3;
 pub(crate) const SPARSE_LEVEL_VERSION: u16 = 8;
+/// The same for "level 4": further copies for members that are absent. Only a leader with `replace_after` starts it.
+pub(crate) const ABSENT_LEVEL: u32 = 4;
+pub(crate) const ABSENT_LEVEL_VERSION: u16 = 9;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
@@ -90,6 +93,9 @@ pub struct Arrange {
     pub zones: BTreeMap<u32, String>,
     #[prost(btree_map = "uint32, uint32", tag = "4")]
     pub copies: BTreeMap<u32, u32>,
+    /// Level 4.
+    #[prost(uint64, optional, tag = "5")]
+    pub absent: Option<u64>,
 }
 
 /// With the members, it decides where the copies of each file belong.
@@ -114,6 +120,9 @@ pub struct Layout {
     /// The names are from a backup, and the members have not fetched all copies from the bucket yet.
     #[prost(bool, tag = "7")]
     pub restoring: bool,
+    /// Level 4. Members that have been down for long, as bits by ordinal. They keep their copies, and others get more.
+    #[prost(uint64, tag = "8")]
+    pub absent: u64,
 }
 
 /// Creates a file whose copies are on disk. Missing copies are added to the replication queue.

@@ -2,17 +2,17 @@
 
 use prost::{Enumeration, Message, Oneof};
 
-use super::{Failed, File, Layout, Node, Row, RowStatus};
+use super::{Copy, Failed, File, Layout, Node, Row, RowStatus};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: Option<query::Kind>,
 }
 
 pub mod query {
     use super::super::ObjectQuery;
-    use super::{Held, List, Oneof, Rows, Strays, Work};
+    use super::{Copy, Held, List, Oneof, Rows, Strays, Work};
 
     #[derive(Clone, PartialEq, Oneof)]
     pub enum Kind {
@@ -42,6 +42,12 @@ pub mod query {
         Scan(Vec<u8>),
         #[prost(message, tag = "11")]
         Object(ObjectQuery),
+        /// Counts the copies that this incarnation lacks after its volume was replaced. `NotFound` if it is not registered.
+        #[prost(message, tag = "12")]
+        Refill(Copy),
+        /// Counts the files that have too few copies without these members, as bits by ordinal.
+        #[prost(message, tag = "13")]
+        ShortWithout(u64),
     }
 }
 
@@ -111,7 +117,7 @@ pub struct Strays {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Answer {
-    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<answer::Kind>,
 }
 
@@ -145,6 +151,9 @@ pub mod answer {
         Records(Records),
         #[prost(message, tag = "11")]
         Objects(Objects),
+        /// Response to `Refill` and `ShortWithout`.
+        #[prost(message, tag = "12")]
+        Count(u64),
     }
 }
 
