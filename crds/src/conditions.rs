@@ -178,6 +178,9 @@ words! {
             => "See [A member is down](operations.md#a-member-is-down).",
         CopiesUnknown: "StorageCluster: there is no leader, or its version does not report copies."
             => "If this lasts, see the condition `LeaderElected`, and check `image`.",
+        RefillStuck: "StorageCluster: a replaced volume has received no copy for 30 minutes. Evictions are allowed again, \
+                      and can lose the last copy of a file. Ready stays True."
+            => "Replace no other node or volume. See [Copies are missing](operations.md#copies-are-missing).",
         Rebalancing: "StorageCluster: copies are being adjusted to new members, zones or settings.",
         FilesLost: "StorageCluster: files have no good copy. Ready stays True."
             => "See [Files are lost](operations.md#files-are-lost).",

@@ -9,6 +9,9 @@ spec:
   storage:
     size: 100Gi
     # storageClassName: one that allows expansion
+  recovery:
+    # With more members than copies: the files of a member that is down get further copies on the others.
+    replaceAfter: 1h
   scrub:
     interval: 7d
   s3:

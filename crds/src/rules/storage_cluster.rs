@@ -33,7 +33,7 @@ fn members_can_be_added_and_removed() {
 
 #[test]
 fn long_durations_can_have_days() {
-    for (part, field) in [("scrub", "interval"), ("s3", "uploadExpiry")] {
+    for (part, field) in [("scrub", "interval"), ("s3", "uploadExpiry"), ("recovery", "replaceAfter")] {
         for value in ["7d", "30 D", "0.5d", "1d12h", "168h", "2s"] {
             KIND.accepts(&json!({part: {field: value}}));
         }

@@ -3,7 +3,7 @@
 mod metadata;
 mod s3;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ pub const CONDITIONS: [Type; 8] = [
         .message("copies must not exceed replicas: each copy of a file is on another member"),
 )]
 pub struct StorageClusterSpec {
-    /// Number of members, 1 to 32. The first five vote. A member is emptied before it is removed.
+    /// Number of members, 1 to 32. The first five vote, or three of four. A member is emptied before it is removed.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("self >= 1 && self <= 32").message("replicas must be between 1 and 32"))]
@@ -164,6 +164,12 @@ pub struct RecoverySpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('1h')")
         .message("recovery.replicationTimeout must be between 1s and 1h"))]
     pub replication_timeout: Duration,
+    /// If a member is down for so long, the others make further copies of its files, as long as their volumes are less
+    /// than 80 % full. At least 2s. Without this field, the copies wait for that member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "duration::with_days")]
+    #[x_kube(validation = duration::at_least_2s("recovery.replaceAfter"))]
+    pub replace_after: Option<Duration>,
     /// After a lost quorum: continue with the data of this member. **Changes that it has not received are lost.** Make
     /// sure that members that do not answer are off: they could still be serving clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,6 +194,7 @@ impl Default for RecoverySpec {
             interval: default_interval(),
             health_timeout: default_health_timeout(),
             replication_timeout: default_replication_timeout(),
+            replace_after: None,
             bootstrap_from: None,
         }
     }
@@ -257,9 +264,33 @@ pub struct StorageClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refill: Option<RefillStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
+}
+
+/// Present while replaced volumes receive their copies. Evictions, restarts and the removal of members wait for that.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RefillStatus {
+    /// The pods with these volumes.
+    #[serde(default)]
+    #[schemars(length(max = 32))]
+    pub members: Vec<String>,
+    /// The lowest number of missing copies so far. Absent until the members have joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies_left: Option<i64>,
+    /// When the last of the volumes was found to be new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Time>,
+    /// When copies last arrived. Absent while one of the pods is not ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progressed_at: Option<Time>,
+    /// No copy has arrived for 30 minutes, so nothing waits any longer.
+    #[serde(default)]
+    pub stuck: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

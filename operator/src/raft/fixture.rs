@@ -10,7 +10,7 @@ use std::{
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::core::object::{HasSpec, HasStatus};
-use quartet_client::admin::MemberReport;
+use quartet_client::admin::{MemberReport, Peer};
 use quartet_crds::{common::CommonSpec, raft::Operation};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -32,8 +32,16 @@ pub(crate) trait OnRaft: Sized {
     type State: Default;
 
     const NAME: &'static str;
-    /// Members with this ordinal or a higher one are ready as learners.
-    const VOTERS_MAX: u16 = u16::MAX;
+
+    /// How many of so many members vote.
+    fn voters(members: u16) -> u16 {
+        members
+    }
+
+    /// Whether the member is ready as a learner of a group with these voters.
+    fn serves_as_learner(_cluster: &Cluster<Self>, _ordinal: u16, _voters: &[Peer]) -> bool {
+        false
+    }
 
     fn conditions(status: &Self::Status) -> &[Condition];
     fn identity(status: &Self::Status) -> Option<&str>;
@@ -233,7 +241,7 @@ impl<K: OnRaft> Model for Raft<K> {
     fn has_members(cluster: &Cluster<K>, members: usize) -> bool {
         let groups = cluster.own.clusters.values().next().expect("a cluster");
         let members = cluster.own.voters.map_or(members, |voters| members.min(voters.into()));
-        let voters = members.min(K::VOTERS_MAX.into());
+        let voters = usize::from(K::voters(members.try_into().unwrap()));
         let mut all = groups.iter().map(|group| &group.configuration);
         all.all(|now| (now.voters.len(), now.learners.len()) == (voters, members - voters))
     }

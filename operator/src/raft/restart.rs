@@ -73,7 +73,8 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     };
     // Restarting an unhealthy member does not reduce availability, so it does not wait for `hold`.
-    let hold = view.seen.reports.values().find_map(|report| report.hold.as_deref());
+    let of_members = view.seen.reports.values().find_map(|report| report.hold.as_deref());
+    let hold = view.hold.as_deref().or(of_members);
     if let Some(why) = hold.filter(|_| unhealthy.is_empty()) {
         let message = format!("Rolling update, {to_go} to go. {why}");
         return Some(Plan::wait(Reason::RolloutWaiting, message));

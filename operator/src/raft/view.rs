@@ -22,6 +22,8 @@ pub struct ClusterView<'a> {
     pub inputs: &'a Inputs,
     pub recorded: Recorded,
     pub groups: Vec<Group<'a>>,
+    /// The kind's reason why no healthy member may be restarted now.
+    pub hold: Option<String>,
 }
 
 /// One Raft group: its leader, if it has a quorum, and the newest known configuration.
@@ -34,7 +36,7 @@ pub struct Group<'a> {
 impl<'a> ClusterView<'a> {
     pub fn new(desired: &'a Desired, recorded: Recorded, seen: &'a Observed, inputs: &'a Inputs) -> Self {
         let groups = (0..desired.groups).map(|id| Group::new(id, recorded.cluster, seen)).collect();
-        Self { desired, seen, inputs, recorded, groups }
+        Self { desired, seen, inputs, recorded, groups, hold: None }
     }
 
     /// The open operation, with its id.

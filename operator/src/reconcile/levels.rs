@@ -22,6 +22,7 @@ const FIELDS: &[(&str, u32)] = &[
     ("moves.giveUpAfter", 1),
     ("moves.maxPause", 1),
     ("moves.preview", 1),
+    ("recovery.replaceAfter", 3),
     ("users.access", 1),
     ("users.access=granted", 2),
     ("users.replication", 1),

@@ -5,6 +5,7 @@ mod layout;
 mod mysql;
 mod observe;
 mod plan;
+mod refill;
 mod s3;
 mod status;
 mod validate;

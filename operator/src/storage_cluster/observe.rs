@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::core::ApiResource;
+use kube::{ResourceExt, core::ApiResource};
 use quartet_client::{
     admin::{AdminError, MemberClient},
-    storage::admin::Warnings,
+    storage::admin::{Refill, Warnings},
 };
 use quartet_crds::{galera_cluster::GaleraCluster, storage_cluster::StorageCluster};
 
@@ -33,6 +33,10 @@ pub struct Observed {
     pub zones: BTreeMap<u16, String>,
     /// The warnings of the members, by ordinal.
     pub warnings: BTreeMap<u16, Warnings>,
+    /// The answers of the members in `status.refill`. None from older versions.
+    pub refills: BTreeMap<u16, Option<Refill>>,
+    /// The levels of the members' versions, if there are four pods.
+    pub levels: BTreeMap<u16, u32>,
 }
 
 pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Observed, Failure> {
@@ -50,21 +54,69 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     let (cluster, own_secrets, mysql_secrets, galera_needs_ca) = all.await?;
     let zones = zones(ctx, &cluster.members.pods).await;
     let warnings = warnings(ctx, &cluster).await;
-    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones, warnings })
+    let refills = Box::pin(refills(ctx, obj, &cluster)).await;
+    let levels = Box::pin(levels(ctx, &cluster)).await;
+    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones, warnings, refills, levels })
 }
 
-/// Does not wait a second time for a member that has not answered.
-async fn warnings(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, Warnings> {
-    let ask = |ordinal, member: MemberClient| async move {
-        if cluster.report(ordinal).is_none() {
-            return Ok(Warnings::default());
+async fn refills(
+    ctx: &Context,
+    obj: &StorageCluster,
+    cluster: &raft::Observed,
+) -> BTreeMap<u16, Option<Refill>> {
+    let Some(refill) = obj.status.as_ref().and_then(|status| status.refill.as_ref()) else {
+        return BTreeMap::new();
+    };
+
+    let refills = |ordinal: u16| {
+        cluster.members.pods.get(&ordinal).is_some_and(|pod| refill.members.contains(&pod.name_any()))
+    };
+    let ask = |member: MemberClient| async move {
+        match member.refill().await {
+            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+            answer => answer.map(Some),
         }
+    };
+    ask_some(ctx, cluster, refills, ask).await
+}
+
+async fn levels(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, u32> {
+    if cluster.members.pods.len() != 4 {
+        return BTreeMap::new();
+    }
+
+    let ask = |member: MemberClient| async move { member.about().await.map(|about| about.level) };
+    ask_some(ctx, cluster, |_| true, ask).await
+}
+
+async fn warnings(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, Warnings> {
+    let ask = |member: MemberClient| async move {
         match member.storage_warnings().await {
             Err(AdminError::Refused { status: 404, .. }) => Ok(Warnings::default()),
             answer => answer,
         }
     };
-    observe::ask_each(ctx, &cluster.members, ask).await
+    ask_some(ctx, cluster, |_| true, ask).await
+}
+
+/// Does not wait a second time for a member that has not answered.
+async fn ask_some<R, F: Future<Output = Result<R, AdminError>>>(
+    ctx: &Context,
+    cluster: &raft::Observed,
+    is_asked: impl Fn(u16) -> bool,
+    ask: impl Fn(MemberClient) -> F,
+) -> BTreeMap<u16, R> {
+    let ask = |ordinal: u16, member: MemberClient| {
+        let answer = (cluster.report(ordinal).is_some() && is_asked(ordinal)).then(|| ask(member));
+        async move {
+            match answer {
+                Some(answer) => answer.await.map(Some),
+                None => Ok(None),
+            }
+        }
+    };
+    let answers = observe::ask_each(ctx, &cluster.members, ask).await;
+    answers.into_iter().filter_map(|(ordinal, answer)| Some((ordinal, answer?))).collect()
 }
 
 async fn galera_needs_ca(ctx: &Context, namespace: &str, obj: &StorageCluster) -> Result<bool, Failure> {

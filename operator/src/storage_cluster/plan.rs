@@ -9,7 +9,9 @@ use quartet_client::storage::{
 use quartet_crds::{conditions::Reason, storage_cluster::StorageCluster};
 
 use super::{
-    Call, Observed, Valid, layout, recorded, s3,
+    Call, Observed, Valid, layout, recorded,
+    refill::{Refill, close_budget},
+    s3,
     status::counted,
     validate::{MYSQL_URL, S3_SETTINGS},
 };
@@ -26,14 +28,28 @@ use crate::{
 };
 
 pub(super) fn next(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan<Call> {
-    let mut desired = layout::needed(&ClusterView::new(&valid.members, recorded(obj), &seen.cluster, inputs));
+    let mut spec = ClusterView::new(&valid.members, recorded(obj), &seen.cluster, inputs);
+    let refill = Refill::next(obj, &spec, seen);
+    spec.hold = refill.as_ref().and_then(Refill::hold);
+
+    let mut desired = layout::needed(&spec, seen);
     desired.egress.extend(valid.mysql.as_ref().map(|mysql| mysql.egress(seen)));
-    let view = ClusterView::new(&desired, recorded(obj), &seen.cluster, inputs);
-    let mut plan =
-        step(valid.members.members, &view, seen).backing_off(&view.recorded.conditions, inputs.now, IDLE);
+    let view =
+        ClusterView { hold: spec.hold, ..ClusterView::new(&desired, recorded(obj), &seen.cluster, inputs) };
+
+    let mut plan = step(valid.members.members, &view, seen);
+    let refill = refill.filter(|refill| !refill.status.stuck);
+    if let Some(refill) = &refill {
+        plan = refill.restrict(plan, &view);
+    }
+    let mut plan = plan.backing_off(&view.recorded.conditions, inputs.now, IDLE);
+
     // Before the StatefulSet, whose pods mount one of them.
     secrets(valid, seen, &inputs.secret, &mut plan);
     raft::children(&view, &mut plan);
+    if refill.is_some() {
+        close_budget(&mut plan, &view);
+    }
     plan
 }
 
@@ -53,6 +69,9 @@ fn step(wanted: u16, view: &ClusterView<'_>, seen: &Observed) -> Plan<Call> {
 
 fn emptying(wanted: u16, view: &ClusterView<'_>) -> String {
     let what = format!("Removing {}", member_list(&(wanted..view.desired.members).collect::<Vec<_>>()));
+    if let Some(why) = &view.hold {
+        return format!("{what}. {why}");
+    }
     match layout::report(view).filter(|(_, report)| report.upgraded) {
         Some((_, report)) => {
             let copies = counted(report.holders.range(wanted..).map(|(_, copies)| copies).sum());

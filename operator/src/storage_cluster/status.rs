@@ -9,7 +9,7 @@ use quartet_crds::{
     },
 };
 
-use super::{LABEL, Observed, StorageClusters, Valid, layout, recorded, warnings};
+use super::{LABEL, Observed, StorageClusters, Valid, layout, recorded, refill::Refill, warnings};
 use crate::{
     children::Parent,
     names,
@@ -29,12 +29,20 @@ pub(super) fn status(
 ) -> StorageClusterStatus {
     let mut before = obj.status.clone().unwrap_or_default();
     let view_of = |desired| ClusterView::new(desired, recorded(obj), &seen.cluster, verdict.inputs);
-    let needed = verdict.valid.map(|valid| layout::needed(&view_of(&valid.members)));
+    let (mut needed, mut refill) = (None, None);
+    if let Some(valid) = verdict.valid {
+        let mut spec = view_of(&valid.members);
+        refill = Refill::next(obj, &spec, seen);
+        spec.hold = refill.as_ref().and_then(Refill::hold);
+        needed = Some(layout::needed(&spec, seen));
+        before.refill = refill.as_ref().map(|refill| refill.status.clone());
+    }
+
     let view = needed.as_ref().map(view_of);
     let mut observed = observations(view.as_ref(), verdict, &CONDITIONS);
     let (mut now, mut members) = (Members::default(), Vec::new());
     if let Some((valid, view)) = verdict.valid.zip(view.as_ref()) {
-        add_own(valid, view, seen, &mut observed);
+        add_own(valid, view, seen, refill.as_ref(), &mut observed);
         let last: Vec<_> = before.members.into_iter().map(|last| (last.incarnation, last.version)).collect();
         now = Members::new(view, &last, obj.spec.replicas);
         members.extend(now.all.into_iter().map(|member| of_member(member, valid, view, seen)));
@@ -58,6 +66,7 @@ pub(super) fn status(
         cluster_id: before.cluster_id,
         operation: before.operation,
         recovery: before.recovery,
+        refill: before.refill,
     }
 }
 
@@ -68,12 +77,23 @@ pub(super) fn counted(count: u64) -> String {
 }
 
 /// Adds the conditions that only this kind has, and corrects the others.
-fn add_own(valid: &Valid, view: &ClusterView<'_>, seen: &Observed, observed: &mut Vec<Observation>) {
+fn add_own(
+    valid: &Valid,
+    view: &ClusterView<'_>,
+    seen: &Observed,
+    refill: Option<&Refill>,
+    observed: &mut Vec<Observation>,
+) {
     let report = layout::report(view).map(|(_, report)| report);
-    let replicated = fully_replicated(valid, view, report);
+    let mut replicated = fully_replicated(valid, view, report);
+    if let Some(refill) = refill {
+        refill.explain(&mut replicated);
+    }
+
+    let needs_attention = matches!(replicated.reason, Reason::FilesLost | Reason::RefillStuck);
     for condition in observed.iter_mut() {
         match (condition.r#type, condition.status) {
-            (Type::Degraded, Status::False) if replicated.reason == Reason::FilesLost => {
+            (Type::Degraded, Status::False) if needs_attention => {
                 *condition =
                     Observation { r#type: Type::Degraded, status: Status::True, ..replicated.clone() };
             }

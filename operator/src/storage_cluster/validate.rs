@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quartet_client::storage::{
-    admin::{MEMBERS_MAX, VOTERS_MAX},
+    admin::{MEMBERS_MAX, voters},
     s3,
 };
 use quartet_console::fleet::Kind;
@@ -66,7 +66,7 @@ pub(super) fn restore(obj: &StorageCluster, inputs: &Inputs) -> Option<Valid> {
     let console = inputs.settings.console(Kind::Storage, &set.parent);
     let members = Desired {
         members,
-        voters: members.min(VOTERS_MAX),
+        voters: voters(members),
         followers: 0,
         groups: 1,
         groups_word: "Raft groups",
@@ -113,6 +113,8 @@ fn settings(
         ("QUARTET_S3_SETTINGS", file(S3_SETTINGS)),
         ("QUARTET_S3_UPLOAD_EXPIRY", spec.s3.upload_expiry.to_string()),
     ]);
+    settings
+        .extend(recovery.replace_after.as_ref().map(|after| ("QUARTET_REPLACE_AFTER", after.to_string())));
     settings.extend(mysql.then(|| ("QUARTET_MYSQL_URL_FILE", file(MYSQL_URL))));
     settings
 }

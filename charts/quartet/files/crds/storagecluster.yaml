@@ -559,6 +559,19 @@ spec:
                       rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: recovery.interval must be between 1s and 1h
                       rule: duration(self.lowerAscii().replace(' ', '')) >= duration('1s') && duration(self.lowerAscii().replace(' ', '')) <= duration('1h')
+                  replaceAfter:
+                    description: |-
+                      If a member is down for so long, the others make further copies of its files, as long as their volumes are less
+                      than 80 % full. At least 2s. Without this field, the copies wait for that member.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
+                      rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
+                    - message: recovery.replaceAfter must be at least 2s
+                      rule: 'self.matches(''[dD]'') ? self.matches(''[1-9][0-9.]* ?[dD]'') : duration(self.lowerAscii().replace('' '', '''')) >= duration(''2s'')'
                   replicationTimeout:
                     default: 30s
                     description: Timeout of a copy that makes no progress, 1s to 1h.
@@ -573,7 +586,7 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: Number of members, 1 to 32. The first five vote. A member is emptied before it is removed.
+                description: Number of members, 1 to 32. The first five vote, or three of four. A member is emptied before it is removed.
                 format: int32
                 maximum: 32.0
                 minimum: 1.0
@@ -1909,6 +1922,37 @@ spec:
                 - message
                 - position
                 - startedAt
+                type: object
+              refill:
+                description: Present while replaced volumes receive their copies. Evictions, restarts and the removal of members wait for that.
+                nullable: true
+                properties:
+                  copiesLeft:
+                    description: The lowest number of missing copies so far. Absent until the members have joined.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  members:
+                    default: []
+                    description: The pods with these volumes.
+                    items:
+                      type: string
+                    maxItems: 32
+                    type: array
+                  progressedAt:
+                    description: When copies last arrived. Absent while one of the pods is not ready.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  startedAt:
+                    description: When the last of the volumes was found to be new.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  stuck:
+                    default: false
+                    description: No copy has arrived for 30 minutes, so nothing waits any longer.
+                    type: boolean
                 type: object
               replicas:
                 default: 0

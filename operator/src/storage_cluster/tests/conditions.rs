@@ -50,10 +50,13 @@ fn lost_files_are_named() {
 
 #[test]
 fn copies_of_a_member_that_is_away_or_empty_do_not_count() {
-    for cluster in [reporting(|_| {}).cut(2).later(), reporting(|_| {}).wiped(2).later()] {
+    let waits = "Evictions and restarts wait until the new volume of member 2 has its copies. ";
+    for (cluster, refill) in
+        [(reporting(|_| {}).cut(2).later(), ""), (reporting(|_| {}).wiped(2).later(), waits)]
+    {
         assert_eq!(
             replicated(&cluster),
-            "False CopiesUnreachable: Copies that cannot be read: 6, on member 2."
+            format!("False CopiesUnreachable: {refill}Copies that cannot be read: 6, on member 2.")
         );
     }
     assert!(replicated(&reporting(|_| {}).cut(1).cut(2).later()).starts_with("Unknown CopiesUnknown"));

@@ -3,14 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Condition};
-use quartet_client::storage::admin::{StorageReport, VOTERS_MAX, Warnings};
+use quartet_client::{
+    admin::Peer,
+    storage::admin::{self, StorageReport, THREE_OF_FOUR_LEVEL, VOTERS_MAX, Warnings},
+};
 use quartet_crds::{
     raft::Operation,
     storage_cluster::{StorageClusterSpec, StorageClusterStatus},
 };
 
-use super::Cluster;
+use super::{Cluster, files::Files};
 use crate::{
+    names,
     raft::{
         self, Desired,
         fixture::{OnRaft, common_fields},
@@ -28,6 +32,9 @@ pub(crate) struct State {
     pub(super) report: StorageReport,
     /// UIDs of the pods with a version that cannot move copies.
     pub(super) old: BTreeSet<String>,
+    /// UIDs of the pods with a version that reports no refill, and needs a vote as the fourth member.
+    pub(super) released: BTreeSet<String>,
+    pub(super) files: Files,
     /// Copies do not move.
     pub(super) stalled: bool,
     /// The leader's linearizable read fails.
@@ -46,17 +53,41 @@ impl OnRaft for Storage {
     type State = State;
 
     const NAME: &'static str = "files";
-    const VOTERS_MAX: u16 = VOTERS_MAX;
 
     common_fields!();
+
+    fn voters(members: u16) -> u16 {
+        admin::voters(members)
+    }
+
+    fn serves_as_learner(cluster: &Cluster, ordinal: u16, voters: &[Peer]) -> bool {
+        let is_spare = ordinal == 3 && is_new(cluster, 3) && voters.iter().all(|voter| voter.ordinal < 3);
+        ordinal >= VOTERS_MAX || is_spare
+    }
 
     fn seen(cluster: &Cluster, mut members: raft::Observed) -> Observed {
         let state = &cluster.own.state;
         let is_old = |ordinal| cluster.pods.get(&ordinal).is_some_and(|pod| state.old.contains(&pod.uid));
         let leader = leader(cluster).filter(|leader| !is_old(*leader) && !state.unreported);
         if let Some(report) = leader.and_then(|leader| members.reports.get_mut(&leader)) {
-            report.storage = Some(StorageReport { upgraded: is_upgraded(cluster), ..state.report.clone() });
+            report.storage = Some(StorageReport {
+                upgraded: is_upgraded(cluster),
+                under_replicated: state.report.under_replicated + state.files.queued(),
+                ..state.report.clone()
+            });
         }
+
+        let listed =
+            cluster.resource.status.iter().flat_map(|status| &status.refill).flat_map(|it| &it.members);
+        let refills = listed
+            .filter_map(|pod| members.reports.get(&names::ordinal(Self::NAME, pod)?))
+            .filter(|_| self::leader(cluster).is_some())
+            .map(|it| (it.ordinal, is_new(cluster, it.ordinal).then(|| state.files.refill(it))))
+            .collect();
+        let level = |ordinal: u16| if is_new(cluster, ordinal) { THREE_OF_FOUR_LEVEL } else { 2 };
+        let asked = members.reports.keys().filter(|_| cluster.pods.len() == 4);
+        let levels = asked.map(|ordinal| (*ordinal, level(*ordinal))).collect();
+
         let (own_secrets, mysql_secrets) = (cluster.secrets.clone(), state.mysql_secrets.clone());
         Observed {
             cluster: members,
@@ -65,6 +96,8 @@ impl OnRaft for Storage {
             galera_needs_ca: state.galera_needs_ca,
             zones: state.zones.clone(),
             warnings: state.warnings.clone(),
+            refills,
+            levels,
         }
     }
 
@@ -91,6 +124,7 @@ impl OnRaft for Storage {
             return;
         }
         admit(cluster);
+        Files::advance(cluster);
         let State { report, stalled, .. } = &mut cluster.own.state;
         let members = report.members.unwrap_or(u16::MAX);
         report.holders.retain(|ordinal, copies| {
@@ -100,6 +134,7 @@ impl OnRaft for Storage {
     }
 
     fn check(cluster: &Cluster) {
+        Files::check(cluster);
         let members = members(cluster);
         for ordinal in cluster.own.state.report.holders.keys() {
             assert!(members.contains(ordinal), "member {ordinal} was removed while it holds copies");
@@ -120,6 +155,11 @@ impl OnRaft for Storage {
 
 fn leader(cluster: &Cluster) -> Option<u16> {
     Some(cluster.own.clusters.values().flatten().next()?.leader?.ordinal)
+}
+
+fn is_new(cluster: &Cluster, ordinal: u16) -> bool {
+    let State { old, released, .. } = &cluster.own.state;
+    cluster.pods.get(&ordinal).is_some_and(|pod| !old.contains(&pod.uid) && !released.contains(&pod.uid))
 }
 
 fn is_upgraded(cluster: &Cluster) -> bool {

@@ -1,5 +1,6 @@
 //! Members come and go. The model checks after every step that none is removed while it holds copies.
 
+use quartet_client::storage::admin;
 use quartet_crds::{
     conditions::{Reason, Type},
     storage_cluster::MemberState,
@@ -7,6 +8,10 @@ use quartet_crds::{
 
 use super::{Cluster, cluster};
 use crate::fixture::{random, seeds, step};
+
+fn voters_of(members: usize) -> usize {
+    admin::voters(members.try_into().unwrap()).into()
+}
 
 fn voters(cluster: &Cluster) -> usize {
     cluster.status().members.iter().filter(|member| member.voter).count()
@@ -33,7 +38,7 @@ fn at_most_five_members_vote_and_all_serve() {
         let members = usize::try_from(replicas).unwrap();
         assert!(cluster.is_of(members), "{replicas}: {:#?}", cluster.status());
         let status = cluster.status();
-        assert_eq!((voters(&cluster), status.ready_replicas), (members.min(5), replicas));
+        assert_eq!((voters(&cluster), status.ready_replicas), (voters_of(members), replicas));
         assert!(status.members.iter().all(|member| member.state == MemberState::Serving));
         assert_eq!(cluster.own.state.report.holders.len(), members);
     }
@@ -60,6 +65,33 @@ fn seven_voters_become_five_after_the_upgrade() {
     cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
     cluster.settle();
     assert!(cluster.is_of(7) && voters(&cluster) == 5);
+}
+
+#[test]
+fn four_members_survive_the_loss_of_the_zone_with_the_first_and_the_last() {
+    for before in [3, 4, 5] {
+        let cluster = cluster().scaled(before).settled().scaled(4).settled().wiped(3).later().settled();
+        assert!(cluster.is_of(4) && voters(&cluster) == 3);
+        assert_eq!(cluster.cut(0).cut(3).later().condition(Type::Available).0, "True");
+    }
+}
+
+#[test]
+fn four_voters_become_three_when_all_members_are_new() {
+    let mut cluster = cluster().scaled(4).settled();
+    cluster.own.state.released = cluster.pods.values().map(|pod| pod.uid.clone()).collect();
+    cluster.settle();
+    assert!(cluster.is_settled() && voters(&cluster) == 4);
+
+    cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
+    while cluster.pods.values().any(|pod| cluster.own.state.released.contains(&pod.uid)) {
+        let groups = cluster.own.clusters.values().flatten();
+        assert_eq!(groups.map(|group| group.configuration.voters.len()).sum::<usize>(), 4);
+        assert!(cluster.second < 1_001_000, "{}", cluster.plan());
+        cluster.rounds(1);
+    }
+    cluster.settle();
+    assert!(cluster.is_of(4) && voters(&cluster) == 3);
 }
 
 #[test]
@@ -189,6 +221,6 @@ fn random_scaling_and_faults_never_remove_a_member_with_copies() {
         let cluster = cluster.later().settled();
         let members = usize::try_from(cluster.resource.spec.replicas).unwrap();
         let found = (cluster.pods.len(), cluster.own.state.report.holders.len(), voters(&cluster));
-        assert_eq!(found, (members, members, members.min(5)), "seed {seed}");
+        assert_eq!(found, (members, members, voters_of(members)), "seed {seed}");
     }
 }
