@@ -52,7 +52,8 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn all_links_are_valid() {
-    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "e2e/README.md"];
+    let others =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "e2e/README.md"];
     let folders =
         ["docs", "examples", "operator"].into_iter().flat_map(|folder| pages(&checkout().join(folder)));
     let mut broken = Vec::new();

@@ -1,4 +1,4 @@
-//! The only code that holds a Kubernetes client.
+//! The control loop's requests to Kubernetes.
 
 use std::{sync::Arc, time::Duration};
 
