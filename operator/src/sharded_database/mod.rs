@@ -112,12 +112,12 @@ impl Kind for ShardedDatabases {
         })
     }
 
-    /// A member of the topology asks the primaries for their parts.
     fn quorums<'a>(_: &'a ShardedDatabase, seen: &'a Observed) -> Vec<Quorum<'a>> {
         let shards = seen.shards.iter().map(|shard| Quorum::one(&shard.members));
         [Quorum::majority(&seen.routers.members, routers::VOTERS)].into_iter().chain(shards).collect()
     }
 
+    /// A member of the topology asks the primaries for their parts.
     fn backup_members<'a>(_: &'a ShardedDatabase, seen: &'a Observed) -> Option<(&'a Members, Option<u16>)> {
         let routers = &seen.routers;
         let serves = |ordinal: &u16| routers.members.pods.get(ordinal).is_some_and(is_ready);

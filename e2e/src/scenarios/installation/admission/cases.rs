@@ -148,6 +148,7 @@ pub(super) fn storage_cluster() -> Cases {
             (json!({"replicas": 33}), "replicas must be between 1 and 32"),
             (json!({"scrub": {"interval": "weekly"}}), NO_DURATION),
             (json!({"scrub": {"interval": "0d"}}), "scrub.interval must be at least 2s"),
+            (json!({"recovery": {"replaceAfter": "1s"}}), "recovery.replaceAfter must be at least 2s"),
             (json!({"s3": {"uploadExpiry": "1s"}}), "s3.uploadExpiry must be at least 2s"),
             (json!({"s3": {"buckets": [{"name": "Backups"}]}}), "s3.buckets: name must be"),
             (json!({"s3": {"domains": ["https://s3.example.com"]}}), "s3.domains: each must be a host name"),
