@@ -33,6 +33,16 @@ async fn other_clients_wait_for_a_large_pipeline_of_redis_py() {
 }
 
 #[tokio::test]
+async fn redis_py_writes_many_keys_in_each_way_of_the_manual() {
+    for (partitions, ways) in [("8", &["mset", "no-transaction"][..]), ("1", &["transaction"])] {
+        let cluster = start(partitions).await;
+        for way in ways {
+            run_script(redis_py(), "pipeline.py", &[way], &cluster);
+        }
+    }
+}
+
+#[tokio::test]
 async fn phpredis_throws_for_a_script_with_several_keys() {
     run_script(Command::new("php"), "refusals.php", &[], &start("1").await);
 }

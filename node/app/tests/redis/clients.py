@@ -130,6 +130,11 @@ for message, request in [
     with refused(redis.ResponseError, message):
         request()
 assert a.get("slow") is None
+with socket.create_connection(("127.0.0.1", PORTS[0]), timeout=60) as raw:
+    raw.sendall(2 * b"".join(redis.Connection().pack_command("EVAL", SLOW, 1, "slow")))
+    replies = raw.makefile("rb")
+    assert replies.read1().count(b"steps and 2 s") == 1, "a reply has waited for the rest of its pipeline"
+    assert b"steps and 2 s" in replies.readline()
 for request in [b"*1\r\n$9000000\r\n", b"*70000\r\n", b"*1\r\n:1\r\n", b"POST / HTTP/1.1\r\n\r\nPING\r\n"]:
     with socket.create_connection(("127.0.0.1", PORTS[0]), timeout=60) as raw:
         raw.sendall(request)

@@ -12,12 +12,13 @@ settings = {"socket_timeout": None} if way == "long-transaction" else {}
 writer, reader, other = (redis.Redis("127.0.0.1", int(port), **settings) for port in ports)
 
 values = {f"session:{way}:{number}": b"1" for number in range(3000)}
-first, middle, *_, last = values
+first, second, *_, last = values
+chunks = [dict(list(values.items())[at:at + 500]) for at in range(0, len(values), 500)]
 
 
 def write():
     if way == "mset":
-        return writer.mset(values)
+        return all(map(writer.mset, chunks))
     pipeline = writer.pipeline(transaction=False) if way == "no-transaction" else writer.pipeline()
     for key, value in values.items():
         pipeline.set(key, value)
@@ -45,7 +46,7 @@ def longest_wait(work):
 
 works = {
     "GET": read,
-    "EXPIRE": lambda: other.expire(middle, 900),
+    "EXPIRE": lambda: other.expire(second, 900),
     "MULTI": lambda: other.pipeline().expire(first, 900).expire(last, 900).execute(),
 }
 with ThreadPoolExecutor(1 + len(works)) as threads:
@@ -53,5 +54,5 @@ with ThreadPoolExecutor(1 + len(works)) as threads:
     waits = dict(zip(works, threads.map(longest_wait, works.values())))
 
 is_written, seconds = writing.result()
-assert is_written and reader.mget(values) == list(values.values())
+assert is_written and all(reader.mget(chunk) == list(chunk.values()) for chunk in chunks)
 print(f"{way}: {seconds:.2f} s; longest waits:", ", ".join(f"{name} {wait:.2f} s" for name, wait in waits.items()))

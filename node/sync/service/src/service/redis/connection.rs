@@ -34,6 +34,8 @@ const OWN_BYTES: usize = 16 << 10;
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// How long a client may take to log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Replies are collected for so long. A client that hears nothing of its pipeline gives up, or sends it again.
+const COLLECT_TIME: Duration = Duration::from_millis(100);
 /// While the member drains, connections end after this time, so that clients connect to other members.
 const DRAIN: Duration = Duration::from_secs(1);
 /// How long a client may still send after the last reply.
@@ -71,6 +73,7 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             sending_bytes: 0,
             ran_at: None,
             has_more: false,
+            collects_since: Instant::now(),
         }
         .run(&service)
         .await
@@ -94,6 +97,8 @@ struct Connection {
     ran_at: Option<Instant>,
     /// The last read has filled the buffer.
     has_more: bool,
+    /// When requests have last arrived, or replies were last sent.
+    collects_since: Instant,
 }
 
 impl Connection {
@@ -150,6 +155,7 @@ impl Connection {
         arguments: &mut Vec<Range<usize>>,
     ) -> io::Result<Option<usize>> {
         let mut done = 0;
+        self.collects_since = Instant::now();
         self.session.update_access();
         loop {
             if self.session.subscriber().is_some() && !Box::pin(self.write_messages()).await? {
@@ -253,7 +259,17 @@ impl Connection {
             Some((class, name)) => self.pipeline.add(class, service.cache.partition(&name), name, step),
             None => self.execute_alone(step.arguments).await,
         }
+        if self.has_late_replies() {
+            self.flush().await?;
+        }
         Ok(true)
+    }
+
+    /// Not after a failure, or the client's next commands could be skipped with the rest of its pipeline.
+    fn has_late_replies(&self) -> bool {
+        !self.output.is_empty()
+            && !self.session.is_interrupted
+            && self.collects_since.elapsed() >= COLLECT_TIME
     }
 
     async fn execute_alone(&mut self, arguments: Vec<Bytes>) {
@@ -349,6 +365,7 @@ impl Connection {
         output.clear();
         output.shrink_to(OWN_BYTES);
         session.update_access();
+        self.collects_since = Instant::now();
         self.share.shrink_to(self.bytes_with(self.input.capacity(), 0));
         Ok(())
     }

@@ -163,7 +163,7 @@ impl Connection {
                     self.execute_alone(arguments).await;
                 }
             }
-            if self.output.len() >= OWN_BYTES {
+            if self.output.len() >= OWN_BYTES || self.has_late_replies() {
                 self.flush().await?;
             }
         }
