@@ -1,12 +1,14 @@
 //! Simulates random writes, crashes, network failures and lost volumes.
 
 mod losses;
+mod stops;
 
 use fastrand::Rng;
 
 use super::{Fixture, SYSTEM};
 use crate::fence::{Action, FenceState};
-use crate::message::{Assignment, Duty, Id, Memory, Outcome, Report, Role, StandbySet};
+use crate::level::STOPS_LEVEL;
+use crate::message::{Assignment, Duty, Id, Kind, Memory, Outcome, Report, Role, StandbySet};
 
 #[derive(Clone, Default)]
 struct Instance {
@@ -71,6 +73,7 @@ impl Simulation {
             promoted: (0, 0),
             trusted: (0, 0),
         };
+        simulation.fixture.command(Kind::Level(STOPS_LEVEL));
         for ordinal in 0..count {
             let instance = simulation.empty(ordinal, count);
             simulation.instances.push(instance);
@@ -161,6 +164,9 @@ impl Simulation {
         if self.random.u8(..if self.instances[n].alive { 80 } else { 120 }) != 0 {
             return;
         }
+        if !self.sync && self.instances[n].alive && self.random.bool() {
+            self.announce_stop(n);
+        }
         // Often two at once, as if they shared a host.
         if self.random.u8(..3) == 0 {
             self.toggle((n + 1) % self.instances.len());
@@ -168,8 +174,8 @@ impl Simulation {
         self.toggle(n);
     }
 
-    /// Kills or restarts an instance.
-    fn toggle(&mut self, n: usize) {
+    /// Kills or restarts an instance, which keeps its volume.
+    fn switch(&mut self, n: usize) {
         let instance = &mut self.instances[n];
         instance.alive = !instance.alive;
         instance.report.set_role(Role::Stopped);
@@ -177,7 +183,14 @@ impl Simulation {
             (instance.report.boot + 1, 0, 0);
         (instance.lease_until, instance.sent, instance.upstream) = (0, None, None);
         (instance.report.released, instance.report.synced) = (false, 0);
+        (instance.report.leaving, instance.report.stopping) = (false, false);
         instance.fence = FenceState::default();
+    }
+
+    /// Like [`Self::switch`], but the volume may be lost.
+    fn toggle(&mut self, n: usize) {
+        self.switch(n);
+
         let others = self.instances.iter().enumerate().any(|(other, instance)| other != n && instance.alive);
         // One volume at a time, and never that of the last primary: data without any copy is always lost.
         let led = self.instances.iter().map(|instance| instance.report.led).max();
@@ -205,7 +218,8 @@ impl Simulation {
         let (sent, report) = instance.sent.take().unwrap_or_else(|| {
             let report = &mut instance.report;
             report.sequence += 1;
-            report.received = instance.wal.len() as u64;
+            // After a clean shutdown, the position is the start of the last checkpoint.
+            report.received = instance.wal.len() as u64 - u64::from(report.released && report.leaving);
             report.promotable = report.role() == Role::Standby && report.promotable;
             (now, report.clone())
         });
@@ -251,6 +265,7 @@ impl Simulation {
                 }
                 self.adopt(n, assignment.standbys.clone().unwrap_or_default());
             }
+            Duty::Yield if instance.report.leaving => self.shut_down(n),
             Duty::Yield => {
                 instance.report.set_role(Role::Stopped);
                 (instance.report.released, instance.lease_until) = (true, 0);
