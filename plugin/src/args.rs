@@ -41,6 +41,9 @@ pub(crate) enum Command {
     ReplaceVolume {
         #[arg(value_parser = pod)]
         pod: String,
+        /// Do not wait until the other members of a StorageCluster have their copies. Files may lose their last one.
+        #[arg(long, env = "QUARTET_ACCEPT_LOSS")]
+        accept_loss: bool,
     },
     /// Writes objects, events and logs to one file, without secrets.
     Report(Report),

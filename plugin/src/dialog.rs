@@ -42,7 +42,7 @@ impl Dialog {
         Ok(())
     }
 
-    /// Calls `check` with the current resource until it has an outcome. Errors of the API are shown and retried.
+    /// Follows a change that was requested. See [`Self::until`].
     pub(crate) async fn wait(
         &self,
         resource: &Resource,
@@ -52,6 +52,17 @@ impl Dialog {
             println!("Requested. `kubectl quartet status` shows the progress.");
             return Ok(());
         }
+        self.until(resource, "the request stays in effect", check).await
+    }
+
+    /// Calls `check` with the current resource until it has an outcome. Errors of the API are shown and retried.
+    /// `otherwise`: what holds after a timeout.
+    pub(crate) async fn until(
+        &self,
+        resource: &Resource,
+        otherwise: &str,
+        check: impl AsyncFn(&Resource) -> Result<Step>,
+    ) -> Result<()> {
         let (began, mut shown) = (Instant::now(), String::new());
         loop {
             let step = match resource.reload().await {
@@ -70,10 +81,7 @@ impl Dialog {
                 eprintln!("[{:>4}s] {}", began.elapsed().as_secs(), terminal::lines(&progress));
                 shown = progress;
             }
-            ensure!(
-                began.elapsed() < self.timeout,
-                "timed out (--timeout); the request stays in effect. {shown}"
-            );
+            ensure!(began.elapsed() < self.timeout, "timed out (--timeout); {otherwise}. {shown}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

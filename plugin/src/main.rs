@@ -40,7 +40,9 @@ async fn run(Args { kubectl, dialog, command }: Args) -> Result<ExitCode> {
         Command::Backup(name) => requests::backup(&find(&name).await?, &dialog).await?,
         Command::Restart(name) => requests::restart(&find(&name).await?, &dialog).await?,
         Command::Promote { pod, accept_loss } => promote::run(&kubectl, &dialog, &pod, accept_loss).await?,
-        Command::ReplaceVolume { pod } => volume::replace(&kubectl, &dialog, &pod).await?,
+        Command::ReplaceVolume { pod, accept_loss } => {
+            volume::replace(&kubectl, &dialog, &pod, accept_loss).await?
+        }
         Command::Report(options) => report::write(&find(&options.name).await?, &options).await?,
     }
     Ok(ExitCode::SUCCESS)

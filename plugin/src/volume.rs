@@ -2,15 +2,16 @@
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use quartet_crds::storage_cluster::StorageClusterSpec;
+use quartet_crds::storage_cluster::{RefillStatus, StorageClusterSpec};
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::dialog::{Dialog, step};
+use crate::dialog::{Dialog, Step, step};
 use crate::kubectl::Kubectl;
 use crate::objects::{is_ready, name};
 use crate::resource::{Kind, Resource};
 
-pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str) -> Result<()> {
+pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accept_loss: bool) -> Result<()> {
     let claim_name = format!("data-{pod}");
     let find_claim = async || kubectl.find::<PersistentVolumeClaim>("pvc", &claim_name).await;
     let claim = find_claim()
@@ -18,6 +19,11 @@ pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str) -> Re
         .with_context(|| format!("{pod} has no volume: PersistentVolumeClaim {claim_name} not found"))?;
     let resource = Resource::of(kubectl, &claim).await?;
     dialog.confirm(&consequences(&resource, pod).await?)?;
+    if resource.kind == Kind::Storage && !accept_loss {
+        dialog
+            .until(&resource, "nothing was changed", async |now: &Resource| check_copies(now, pod).await)
+            .await?;
+    }
 
     let current = find_claim()
         .await?
@@ -38,6 +44,40 @@ pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str) -> Re
         Ok(step(now, is_back && now.is_ready(), format!("{pod} has another volume, and {now} is Ready.")))
     };
     dialog.wait(&resource, check).await
+}
+
+async fn check_copies(resource: &Resource, pod: &str) -> Result<Step> {
+    let refill =
+        Option::<RefillStatus>::deserialize(&resource.object["status"]["refill"])?.unwrap_or_default();
+    let pods = resource.members().await?;
+    let members = resource.status.members.iter().map(|member| member.name.as_str());
+    let down: Vec<&str> = members
+        .filter(|member| !pods.iter().any(|other| name(other) == *member && is_ready(other)))
+        .collect();
+
+    Ok(match obstacle(pod, &refill, &down) {
+        Some(why) => Step::Continue(format!(
+            "Waiting for {why}: {pod} may have the last copy of some files. --accept-loss does not wait."
+        )),
+        None => Step::Break(Ok(format!("Replacing the volume of {pod}."))),
+    })
+}
+
+/// What the replacement of a volume waits for. `down`: the members that are not ready.
+fn obstacle(pod: &str, refill: &RefillStatus, down: &[&str]) -> Option<String> {
+    // Its volume may be lost, and the others may be down for that reason.
+    let is_down = down.contains(&pod);
+    let (own, others): (Vec<&str>, Vec<&str>) =
+        refill.members.iter().map(String::as_str).partition(|member| *member == pod);
+    if is_down && !own.is_empty() {
+        return None;
+    }
+
+    if !others.is_empty() && !refill.stuck {
+        return Some(format!("the copies of {}", others.join(", ")));
+    }
+    // They may return with empty volumes.
+    (!is_down && !down.is_empty()).then(|| format!("{} to become ready", down.join(", ")))
 }
 
 async fn keep(kubectl: &Kubectl, volume: &str) -> Result<()> {
@@ -83,4 +123,31 @@ async fn consequences(resource: &Resource, pod: &str) -> Result<String> {
         lines.push(format!("The resource is not Ready. {}", resource.explain("Ready")));
     }
     Ok(lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_waits_while_the_volume_may_have_a_last_copy() {
+        type Pods = &'static [&'static str];
+        let cases: [(Pods, bool, Pods, Option<&str>); 9] = [
+            (&[], false, &[], None),
+            (&["files-1"], false, &[], Some("the copies of files-1")),
+            (&["files-1"], true, &[], None),
+            (&["files-0"], false, &[], None),
+            (&["files-0", "files-1"], false, &[], Some("the copies of files-1")),
+            (&[], false, &["files-1"], Some("files-1 to become ready")),
+            (&["files-1"], false, &["files-0"], Some("the copies of files-1")),
+            // Without a quorum, a lost volume is replaced, or an old one attached again.
+            (&[], false, &["files-0", "files-1"], None),
+            (&["files-0", "files-1"], false, &["files-0", "files-1", "files-2"], None),
+        ];
+        for (refilling, stuck, down, expected) in cases {
+            let members = refilling.iter().map(ToString::to_string).collect();
+            let refill = RefillStatus { members, stuck, ..RefillStatus::default() };
+            assert_eq!(obstacle("files-0", &refill, down).as_deref(), expected, "{refill:?} {down:?}");
+        }
+    }
 }
