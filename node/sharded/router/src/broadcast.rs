@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use crate::instance::QueryError;
-use crate::interrupts::{CancelKey, ServerProcess};
+use crate::interrupts::{CancelKey, ServerProcess, Verdict};
 use crate::shards::Shards;
 use crate::topology::Target;
 
@@ -25,6 +25,16 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Message {
     Cancel(CancelKey),
+    /// A user has called `pg_cancel_backend`. The router that has the session answers.
+    CancelProcess {
+        request: u64,
+        process: u32,
+        user: String,
+    },
+    Verdict {
+        request: u64,
+        verdict: Verdict,
+    },
     /// The definitions in this database have changed. With the ID of the router that has changed them.
     Definitions(String, u64),
     Waiting(Waiter),
@@ -58,7 +68,11 @@ impl Shards {
         format!("quartet_{:x}", digest.first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes)))
     }
 
-    async fn receive(&self, target: &Target, handle: &impl Fn(Message)) -> Result<(), QueryError> {
+    async fn receive(
+        &self,
+        target: &Target,
+        handle: &impl Fn(Message) -> Option<Message>,
+    ) -> Result<(), QueryError> {
         let mut admin = self.at("postgres", target).await?;
         // The connection is busy from here on, so it never returns to the pool.
         admin.query(&format!("LISTEN {}", self.channel())).await?;
@@ -69,16 +83,16 @@ impl Shards {
                 continue;
             }
             let (_process, _channel, payload) = (body.u32()?, body.text()?, body.text()?);
-            if let Ok(message) = serde_json::from_str(&payload) {
-                handle(message);
+            if let Some(answer) = serde_json::from_str(&payload).ok().and_then(handle) {
+                self.broadcast(&answer).await;
             }
         }
         Ok(())
     }
 }
 
-/// Runs as long as the router.
-pub(crate) async fn listen(shards: Arc<Shards>, shard: u16, handle: impl Fn(Message)) {
+/// Runs as long as the router. `handle` may return an answer.
+pub(crate) async fn listen(shards: Arc<Shards>, shard: u16, handle: impl Fn(Message) -> Option<Message>) {
     loop {
         if let Some(target) = shards.topology.primary(shard)
             && let Err(error) = shards.receive(&target, &handle).await

@@ -288,6 +288,9 @@ impl Catalogs {
 ///
 /// Such commits take turns from here on. They wait for nothing else but the gate, so this causes no deadlock.
 pub(crate) async fn renew_version(instances: &mut [&mut Instance]) -> Result<(), QueryError> {
+    for instance in instances.iter_mut() {
+        instance.keep_open = false;
+    }
     on_each(instances, BEFORE_RENEWAL).await?;
 
     let mut version: Option<u64> = None;

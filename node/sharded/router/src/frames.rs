@@ -107,6 +107,18 @@ impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
         false
     }
 
+    /// Whether the other side has closed the connection. It does not see that behind many unread messages.
+    pub(crate) fn is_seen_closed(&mut self) -> bool {
+        while self.buffer.len() < READ_MAX {
+            match unconstrained(self.fill()).now_or_never() {
+                Some(Ok(true)) => {}
+                Some(Ok(false) | Err(_)) => return true,
+                None => break,
+            }
+        }
+        false
+    }
+
     /// Returns false if the connection was closed. Received data is buffered.
     pub(crate) fn is_open(&mut self) -> bool {
         loop {

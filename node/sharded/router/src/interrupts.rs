@@ -5,10 +5,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use quartet_pgwire::{SqlError, SqlState};
-use tokio::sync::watch;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{oneshot, watch};
 
 /// The process ID and the secret that a client cancels with.
 pub(crate) type CancelKey = (u32, u32);
+
+/// The process IDs of sessions begin here, above those of Linux. PostgreSQL takes them as positive `integer`s.
+pub(crate) const LOWEST_PROCESS: u32 = 1 << 30;
+
+/// What has become of a user's request to cancel a session by its process ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Verdict {
+    Canceled,
+    OtherUser,
+}
 
 /// A server process: its shard and its ID.
 pub(crate) type ServerProcess = (u16, u32);
@@ -63,6 +75,7 @@ impl Interrupts {
 #[derive(Debug, Default)]
 pub(crate) struct Handle {
     pub(crate) key: CancelKey,
+    user: String,
     pub(crate) interrupts: Interrupts,
     activity: Mutex<Activity>,
 }
@@ -86,20 +99,28 @@ impl Handle {
 }
 
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<HashMap<CancelKey, Weak<Handle>>>);
+pub(crate) struct Sessions {
+    handles: Mutex<HashMap<CancelKey, Weak<Handle>>>,
+    /// The requests to cancel that wait for another router, by their IDs.
+    requests: Mutex<HashMap<u64, oneshot::Sender<Verdict>>>,
+}
 
 impl Sessions {
     fn all(&self) -> MutexGuard<'_, HashMap<CancelKey, Weak<Handle>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn requests(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Verdict>>> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Also removes the sessions that have ended, before the map would grow.
-    pub(crate) fn register(&self) -> Arc<Handle> {
+    pub(crate) fn register(&self, user: &str) -> Arc<Handle> {
         let random = uuid::Uuid::new_v4().into_bytes();
         let number =
             |at: usize| u32::from_be_bytes([random[at], random[at + 1], random[at + 2], random[at + 3]]);
-        // The process ID must be positive.
-        let handle = Arc::new(Handle { key: (number(0) >> 1, number(12)), ..Handle::default() });
+        let key = (LOWEST_PROCESS + number(0) % LOWEST_PROCESS, number(12));
+        let handle = Arc::new(Handle { key, user: user.to_owned(), ..Handle::default() });
         let mut all = self.all();
         if all.len() == all.capacity() {
             all.retain(|_, handle| handle.strong_count() > 0);
@@ -112,6 +133,32 @@ impl Sessions {
     pub(crate) fn cancel(&self, key: CancelKey) -> bool {
         let handle = self.all().get(&key).and_then(Weak::upgrade);
         handle.inspect(|handle| handle.interrupts.raise(Interrupt::Canceled)).is_some()
+    }
+
+    /// `None` if the session is not one of this router.
+    pub(crate) fn cancel_process(&self, process: u32, user: &str) -> Option<Verdict> {
+        let handle =
+            self.all().iter().filter(|(key, _)| key.0 == process).find_map(|(_, it)| it.upgrade())?;
+        if handle.user != user {
+            return Some(Verdict::OtherUser);
+        }
+        handle.interrupts.raise(Interrupt::Canceled);
+        Some(Verdict::Canceled)
+    }
+
+    /// Returns the ID for a request to other routers, and where its answer arrives.
+    pub(crate) fn expect_verdict(&self) -> (u64, oneshot::Receiver<Verdict>) {
+        let (id, (sender, receiver)) = (uuid::Uuid::new_v4().as_u64_pair().1, oneshot::channel());
+        let mut requests = self.requests();
+        requests.retain(|_, sender| !sender.is_closed());
+        requests.insert(id, sender);
+        (id, receiver)
+    }
+
+    pub(crate) fn record_verdict(&self, request: u64, verdict: Verdict) {
+        if let Some(sender) = self.requests().remove(&request) {
+            sender.send(verdict).ok();
+        }
     }
 
     /// Whether a session is still in a transaction or statement from before this time.

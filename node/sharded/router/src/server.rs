@@ -148,13 +148,19 @@ impl Router {
         tasks
     }
 
-    fn handle(&self, message: Message) {
+    fn handle(&self, message: Message) -> Option<Message> {
         match message {
             Message::Cancel(key) => drop(self.shared().sessions.cancel(key)),
+            Message::CancelProcess { request, process, user } => {
+                let verdict = self.shared().sessions.cancel_process(process, &user)?;
+                return Some(Message::Verdict { request, verdict });
+            }
+            Message::Verdict { request, verdict } => self.shared().sessions.record_verdict(request, verdict),
             Message::Definitions(_, from) if from == self.shared().id => {}
             Message::Definitions(database, _) => self.shared().catalogs.forget(&database),
             Message::Waiting(waiter) => self.waiters.record(waiter),
         }
+        None
     }
 
     async fn accept(

@@ -2,6 +2,7 @@
 
 pub(crate) mod action;
 pub(crate) mod block;
+mod cancel;
 pub(crate) mod clock;
 pub(crate) mod depth;
 pub(crate) mod effects;

@@ -7,6 +7,7 @@ use postgres_protocol::types::{int2_from_sql, int4_from_sql, int8_from_sql, uuid
 use quartet_pgwire::{Bind, Reader, Type};
 
 use crate::parse::node::names;
+use crate::parse::statement::Statement;
 use crate::schema::placement::{KeyType, Sharding};
 
 /// The supported array types, with the types of their items. An array without a type is read like the first.
@@ -117,6 +118,16 @@ pub struct Parameters<'a> {
 }
 
 impl Parameters<'_> {
+    /// The process that a statement names, if it only cancels, and has a constant or a parameter for it.
+    pub fn canceled_process(&self, statement: &Statement) -> Option<u32> {
+        let Value::Text(number) =
+            self.value(&Key::of(statement.argument_of_cancel()?)?).cast(KeyType::Integer)
+        else {
+            return None;
+        };
+        number.parse().ok()
+    }
+
     /// A value of the key that is known to be on another shard.
     pub(crate) fn elsewhere(&self, key: &Key, rule: &Sharding, shard: u16) -> Option<String> {
         self.values(key)?.into_iter().find_map(|value| match value.cast(rule.key) {

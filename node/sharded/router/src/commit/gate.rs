@@ -107,6 +107,11 @@ impl<'a> Gate<'a> {
 
 /// Lets a commit hold the gate in its transactions. The first instance runs `first_step` as soon as it has its gate.
 pub(super) async fn enter(instances: &mut [&mut Instance], first_step: &str) -> Result<(), QueryError> {
+    // The gate's own limit for idle time counts from here on.
+    for instance in instances.iter_mut() {
+        instance.keep_open = false;
+    }
+
     let party = Party::Commit { first_step };
     let held = party.try_after(0, instances).await?;
     party.take_after(held, instances).await
@@ -146,6 +151,10 @@ impl<'a> Party<'a> {
         for instance in rest.iter_mut().skip(taken + 1) {
             // The next request reads the response.
             instance.begin_query("ROLLBACK TO quartet_gate").await?;
+            if matches!(self, Self::Commit { .. }) {
+                // That has brought back the client's limit.
+                instance.stop_idle_timer().await?;
+            }
         }
         Ok(held + taken)
     }

@@ -109,6 +109,7 @@ impl Instance {
             unread: 0,
             failure: None,
             in_transaction: false,
+            keep_open: false,
             begin: None,
             watch: Box::pin(tokio::time::sleep(super::WATCH_INTERVAL)),
             has_written: false,

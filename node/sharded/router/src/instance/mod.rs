@@ -12,6 +12,7 @@ mod login;
 mod pipeline;
 mod table_locks;
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
@@ -40,6 +41,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 const PREPARED_LIMIT: usize = 500;
 const NOTICES_LIMIT: usize = 1000;
+/// Flush. PostgreSQL starts the timer of `idle_in_transaction_session_timeout` when it sends ReadyForQuery, and stops it at
+/// any message. This one has no response.
+const STOP_IDLE_TIMER: &[u8] = b"H\0\0\0\x04";
 
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Instance {
@@ -75,6 +79,8 @@ pub(crate) struct Instance {
     /// The error of the response that is being read.
     failure: Option<QueryError>,
     in_transaction: bool,
+    /// Each request is followed by [`STOP_IDLE_TIMER`], so PostgreSQL does not end the transaction for being idle.
+    pub(crate) keep_open: bool,
     /// A BEGIN that PostgreSQL has not confirmed yet.
     begin: Option<Begin>,
     /// When a wait next checks the topology. One timer for all waits, because most are much shorter.
@@ -119,13 +125,20 @@ impl Instance {
         if std::mem::replace(&mut self.broken, true) {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "the connection was closed"));
         }
+        let bytes: Cow<'_, [u8]> =
+            if self.keep_open { [bytes, STOP_IDLE_TIMER].concat().into() } else { bytes.into() };
         tokio::select! {
             biased;
-            written = write_flushed(&mut self.writer, bytes) => written?,
+            written = write_flushed(&mut self.writer, &bytes) => written?,
             lost = async { Box::pin(self.topology.until_lost(&self.target, WATCH_INTERVAL)).await } => return Err(lost),
         }
         self.broken = false;
         Ok(())
+    }
+
+    /// Until the next request.
+    pub(crate) async fn stop_idle_timer(&mut self) -> io::Result<()> {
+        self.write(STOP_IDLE_TIMER).await
     }
 
     /// Runs a statement before the next request, without waiting for it. If it fails, its transaction has failed.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quartet_security::WriteHalf;
 use tokio::io::AsyncWriteExt;
 
-use super::Instance;
+use super::{Instance, STOP_IDLE_TIMER};
 
 impl Instance {
     /// Like [`Self::send`], but the request is written while the caller reads its response.
@@ -16,6 +16,9 @@ impl Instance {
         self.write(&[]).await?;
 
         self.queued.extend_from_slice(request);
+        if self.keep_open {
+            self.queued.extend_from_slice(STOP_IDLE_TIMER);
+        }
         self.unsent = Some(std::mem::take(&mut self.queued).freeze());
         Ok(())
     }

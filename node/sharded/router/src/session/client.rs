@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use quartet_pgwire::{Backend, Frame, Frontend, SqlError, SqlState, put_complete, put_text};
 use quartet_security::{Peer, ReadHalf, Stream, WriteHalf};
 use tokio::io::AsyncWriteExt;
+use tokio::sync::Mutex;
 
 use super::filter::Filter;
 use crate::frames::Frames;
@@ -19,8 +20,11 @@ pub(super) const FLUSH_BYTES: usize = 64 << 10;
 const KEPT_BYTES: usize = 8 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
+/// Locked while the session waits for a message. At other times, a check can see whether the client has gone.
+pub(super) type ClientFrames = Mutex<Frames<ReadHalf, Frontend>>;
+
 pub(super) struct Client {
-    pub(super) frames: Frames<ReadHalf, Frontend>,
+    pub(super) frames: Arc<ClientFrames>,
     /// Messages that were read ahead.
     pub(super) pending: VecDeque<Frame<Frontend>>,
     writer: WriteHalf,
@@ -48,7 +52,7 @@ pub(super) struct Mark {
 impl Client {
     pub(super) fn new(stream: Stream) -> Self {
         let (peer, (reader, writer)) = (stream.peer, stream.split());
-        let (frames, out) = (Frames::new(reader), BytesMut::new());
+        let (frames, out) = (Arc::new(Mutex::new(Frames::new(reader))), BytesMut::new());
         Self {
             frames,
             pending: VecDeque::new(),
@@ -63,12 +67,17 @@ impl Client {
         }
     }
 
+    /// `None` after the connection was closed.
+    pub(super) async fn receive(&mut self) -> io::Result<Option<Frame<Frontend>>> {
+        self.frames.lock().await.next().await
+    }
+
     /// The next message, where the connection must not end.
     pub(super) async fn next(&mut self) -> Result<Frame<Frontend>, QueryError> {
         if let Some(frame) = self.pending.pop_front() {
             return Ok(frame);
         }
-        let frame = self.frames.next().await.map_err(QueryError::Client)?;
+        let frame = self.receive().await.map_err(QueryError::Client)?;
         frame.ok_or_else(|| QueryError::Client(io::ErrorKind::UnexpectedEof.into()))
     }
 
@@ -82,7 +91,7 @@ impl Client {
     }
 
     pub(super) fn end_filter(&mut self) {
-        if let Some((filter, start)) = self.filter.take() {
+        if let Some((mut filter, start)) = self.filter.take() {
             filter.apply(&mut self.out, start);
         }
     }
@@ -102,7 +111,9 @@ impl Client {
         if self.out.is_empty() && self.out.capacity() > KEPT_BYTES {
             self.out = BytesMut::new();
         }
-        self.frames.shrink();
+        if let Ok(mut frames) = self.frames.try_lock() {
+            frames.shrink();
+        }
     }
 
     /// Whether the client can read rows with columns of these types.
@@ -132,7 +143,7 @@ impl Client {
     /// `kubectl port-forward`.
     pub(super) async fn linger(mut self) {
         if self.peer != Peer::Plain {
-            let _ = tokio::time::timeout(LINGER, self.frames.next()).await;
+            let _ = tokio::time::timeout(LINGER, self.receive()).await;
         }
     }
 

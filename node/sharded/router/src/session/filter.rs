@@ -7,14 +7,15 @@ use crate::copy::Encoder;
 use crate::guard;
 
 pub(super) enum Filter {
-    Copy(Box<Encoder>),
+    /// With what is still to be sent in the message of the first row.
+    Copy(Box<Encoder>, Vec<u8>),
     /// For rows of the system catalog: shows definitions as their owners wrote them.
     Definitions,
 }
 
 impl Filter {
     /// Replaces the rows among the messages from position `start` on.
-    pub(super) fn apply(&self, out: &mut BytesMut, start: usize) {
+    pub(super) fn apply(&mut self, out: &mut BytesMut, start: usize) {
         let messages = out.split_off(start.min(out.len()));
         out.reserve(messages.len());
         let mut rest = &messages[..];
@@ -22,9 +23,12 @@ impl Filter {
             let length = (1 + u32::from_be_bytes([a, b, c, d]) as usize).min(rest.len());
             let message;
             (message, rest) = rest.split_at(length);
-            match (self, Backend::from(tag)) {
-                (Self::Copy(encoder), Backend::DataRow) => {
-                    Backend::CopyData.write_with(out, |out| encoder.row(&message[5..], out));
+            match (&mut *self, Backend::from(tag)) {
+                (Self::Copy(encoder, start), Backend::DataRow) => {
+                    Backend::CopyData.write_with(out, |out| {
+                        out.put_slice(&std::mem::take(start));
+                        encoder.row(&message[5..], out);
+                    });
                 }
                 (Self::Definitions, Backend::DataRow) if guard::may_show_guards(message) => {
                     let values =

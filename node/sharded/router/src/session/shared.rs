@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SetOnce};
 
 use crate::broadcast::Message;
 use crate::catalogs::Catalogs;
-use crate::interrupts::{CancelKey, Sessions};
+use crate::interrupts::{CancelKey, Sessions, Verdict};
 use crate::metrics::Metrics;
 use crate::notifications::Notifications;
 use crate::pause::Pause;
@@ -104,6 +104,17 @@ impl Shared {
             () = by_others => {}
             () = self.pause.requested_for(kept_until.map_or(Duration::ZERO, |_| CURRVAL_HOLD)) => {}
         }
+    }
+
+    /// For `pg_cancel_backend`. `None` if no router has answered that it has the session.
+    pub(super) async fn cancel_process(&self, process: u32, user: &str) -> Option<Verdict> {
+        if let Some(verdict) = self.sessions.cancel_process(process, user) {
+            return Some(verdict);
+        }
+
+        let (request, verdict) = self.sessions.expect_verdict();
+        self.shards.broadcast(&Message::CancelProcess { request, process, user: user.to_owned() }).await;
+        tokio::time::timeout(CANCEL_WITHIN, verdict).await.ok()?.ok()
     }
 
     /// A Service sends the request to any router.

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_postgres::{Client, NoTls};
 
 const USER: &str = "app";
-const PASSWORD: &str = "a b'c";
+pub(crate) const PASSWORD: &str = "a b'c";
 
 /// One runtime for all tests, so that no task outlives its runtime.
 pub(crate) fn shared() -> &'static Runtime {

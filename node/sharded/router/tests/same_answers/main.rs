@@ -8,6 +8,8 @@ mod backends;
 #[cfg(test)]
 mod changes;
 #[cfg(test)]
+mod clients;
+#[cfg(test)]
 mod fetching;
 #[cfg(test)]
 mod fixture;

@@ -1,9 +1,9 @@
-//! Ends a session when `pg_terminate_backend` has ended one of its server processes.
+//! Ends a session when `pg_terminate_backend` has ended one of its server processes, or its client has gone during a statement.
 //!
 //! A server that shuts down sends the same error, and a session outlives that. So the router checks that the server is
 //! still running and accepts clients.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quartet_pgwire::{SqlError, SqlState};
@@ -12,6 +12,7 @@ use tokio::sync::{SetOnce, watch};
 use super::Connections;
 use crate::instance::{Incoming, Instance, QueryError};
 use crate::interrupts::Interrupt;
+use crate::session::client::ClientFrames;
 use crate::session::context::Context;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -21,12 +22,23 @@ const LAST_INTERVALS: usize = 25;
 pub(in crate::session) struct Termination {
     /// The connections that the session holds.
     held: watch::Sender<(Arc<Context>, Vec<Weak<Incoming>>)>,
-    is_found: SetOnce<()>,
+    /// `client_connection_check_interval`.
+    client_check: Mutex<Option<Duration>>,
+    /// The error that ends the session.
+    cause: SetOnce<SqlError>,
 }
 
 impl Termination {
     pub(super) fn new(context: Arc<Context>) -> Self {
-        Self { held: watch::Sender::new((context, Vec::new())), is_found: SetOnce::new() }
+        Self {
+            held: watch::Sender::new((context, Vec::new())),
+            client_check: Mutex::default(),
+            cause: SetOnce::new(),
+        }
+    }
+
+    pub(in crate::session) fn check_client_after(&self, interval: Option<Duration>) {
+        *self.client_check.lock().unwrap_or_else(PoisonError::into_inner) = interval;
     }
 
     pub(super) fn follow<'a>(&self, context: &Arc<Context>, instances: impl Iterator<Item = &'a Instance>) {
@@ -38,12 +50,13 @@ impl Termination {
     }
 
     /// Runs beside the session, in its task. Cancels its statements once it is terminated, and returns if it does not end.
-    pub(in crate::session) async fn watch(&self) {
+    pub(in crate::session) async fn watch(&self, client: &ClientFrames) {
         let mut held = self.held.subscribe();
-        while !self.is_found.initialized() {
+        while !self.cause.initialized() {
             held.wait_for(|(_, connections)| !connections.is_empty()).await.ok();
             tokio::time::sleep(CHECK_INTERVAL).await;
             Box::pin(self.look()).await;
+            self.look_at_client(client);
         }
         for _ in 0..LAST_INTERVALS {
             held.borrow().0.handle.interrupts.raise(Interrupt::Canceled);
@@ -52,8 +65,17 @@ impl Termination {
     }
 
     pub(in crate::session) async fn found(&self) -> SqlError {
-        self.is_found.wait().await;
-        SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
+        self.cause.wait().await.clone()
+    }
+
+    fn look_at_client(&self, client: &ClientFrames) {
+        let interval = *self.client_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let busy_since = self.held.borrow().0.handle.activity().busy_since;
+        let is_due = interval.zip(busy_since).is_some_and(|(interval, since)| since.elapsed() >= interval);
+
+        if is_due && client.try_lock().is_ok_and(|mut frames| frames.is_seen_closed()) {
+            self.cause.set(SqlError::fatal(SqlState::CONNECTION_FAILURE, "connection to client lost")).ok();
+        }
     }
 
     async fn look(&self) {
@@ -62,7 +84,8 @@ impl Termination {
             if let Some(connection) = connection.upgrade().filter(|it| it.has_ended())
                 && *connection.was_terminated.get_or_init(|| has_ended_alone(&context, &connection)).await
             {
-                self.is_found.set(()).ok();
+                let why = "terminating connection due to administrator command";
+                self.cause.set(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why)).ok();
             }
         }
     }
@@ -74,7 +97,7 @@ impl Connections {
         if self.all().any(|it| it.incoming.has_ended()) {
             Box::pin(self.termination.look()).await;
         }
-        if !self.termination.is_found.initialized() {
+        if !self.termination.cause.initialized() {
             return Ok(());
         }
         for mut pooled in std::mem::take(&mut self.held) {

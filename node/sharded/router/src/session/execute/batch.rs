@@ -178,6 +178,7 @@ impl Executor<'_> {
             && !self.transaction.may_have_key()
             && !self.may_use_temporary(statement)
             && !guard::reads_catalog(statement)
+            && !statement.only_cancels()
             && !says_now(execution)
             && !lacks_types(execution)
     }

@@ -5,6 +5,7 @@ mod arguments;
 mod arrays;
 pub(super) mod batch;
 mod broadcast;
+mod cancel;
 mod caution;
 mod copy;
 mod cursors;
@@ -187,9 +188,10 @@ impl<'a> Executor<'a> {
         self.client.column_types = execution.prepared.column_types().filter(|_| is_query);
     }
 
-    /// `quartet.activity` shows who has filled the pool, so it must work then.
+    /// `quartet.activity` shows who has filled the pool, and a cancel frees a place. So both must work then.
     fn allow_reserve_for(&mut self, statement: &Statement) {
-        if statement.scan.functions.contains("quartet.activity") && !self.transaction.is_open() {
+        let helps = statement.scan.functions.contains("quartet.activity") || statement.only_cancels();
+        if helps && !self.transaction.is_open() {
             self.transaction.connections.allow_reserve();
         }
     }

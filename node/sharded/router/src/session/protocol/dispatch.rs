@@ -22,6 +22,7 @@ impl Session {
         describe: Describe,
     ) -> Result<String, QueryError> {
         self.transaction.connections.check_terminated().await?;
+        self.transaction.follow_client_check();
         let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
         if let Some(statement) = &prepared.statement {
             self.transaction.connections.note_statement(statement);
@@ -124,6 +125,12 @@ impl Session {
             Action::Refused(error) => return Err(error.clone().into()),
             Action::AllShards(command) => Box::pin(self.executor().run_command(execution, *command)).await?,
             Action::FirstShard => self.executor().run_at_home(execution).await?,
+            Action::Query
+                if statement.only_cancels()
+                    && let Some(tag) = Box::pin(self.executor().cancel(execution)).await? =>
+            {
+                tag
+            }
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
         self.record_sample(prepared, bind);

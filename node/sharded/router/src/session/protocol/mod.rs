@@ -53,6 +53,8 @@ struct Session {
     pass: Option<crate::pause::Pass>,
     /// See [`new_shards::reads_types`].
     knows_types: bool,
+    /// When `idle_in_transaction_session_timeout` ends the session, unless a message arrives.
+    idle_until: Option<Instant>,
 }
 
 /// Serves one client until it disconnects.
@@ -66,10 +68,11 @@ pub(crate) async fn serve(
     let ended = match Box::pin(startup::start_session(router, stream, direct, slot.is_some())).await {
         Ok(Some(session)) => {
             let termination = session.transaction.connections.termination.clone();
+            let frames = session.client.frames.clone();
             tokio::select! {
                 biased;
                 ended = Box::pin(session.run(stops)) => ended,
-                () = termination.watch() => Ok(None),
+                () = termination.watch(&frames) => Ok(None),
             }
         }
         Ok(None) => Ok(None),
@@ -84,6 +87,14 @@ pub(crate) async fn serve(
 
 pub(crate) async fn stopped(stops: &mut watch::Receiver<u32>) {
     let _ = stops.wait_for(|stops| *stops > 0).await;
+}
+
+async fn idle_timeout(until: Option<Instant>) -> SqlError {
+    let Some(until) = until else { return std::future::pending().await };
+    tokio::time::sleep_until(until.into()).await;
+
+    let why = "terminating connection due to idle-in-transaction timeout";
+    SqlError::fatal(SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, why)
 }
 
 impl Session {
@@ -145,7 +156,8 @@ impl Session {
                     self.client.flush().await.map_err(|error| io::Error::other(error.describe()))?;
                     continue;
                 }
-                frame = self.client.frames.next() => frame,
+                frame = self.client.receive() => frame,
+                error = idle_timeout(self.idle_until) => break error,
             };
             let frame = match frame {
                 Ok(Some(frame)) if frame.tag != Frontend::Terminate => frame,
@@ -160,6 +172,7 @@ impl Session {
                 }
                 Err(error) => return Err(error),
             };
+            self.idle_until = None;
             // As in PostgreSQL, a request to cancel has no effect on an idle session.
             self.context.handle.interrupts.take();
             if let Err(error) = self.enter().await {
@@ -167,6 +180,7 @@ impl Session {
             }
             self.context.handle.activity().busy_since = Some(Instant::now());
             self.transaction.connections.set_usage(Usage::Active);
+            self.transaction.follow_client_check();
             let ended = match frame.tag {
                 Frontend::Query | Frontend::FunctionCall if self.skipping => Ok(()),
                 Frontend::FunctionCall => Box::pin(self.call_function(frame)).await,
@@ -295,6 +309,11 @@ impl Session {
     async fn ready(&mut self) -> Result<(), QueryError> {
         let status = self.transaction.status();
         Backend::ReadyForQuery.write_with(&mut self.client.out, |out| out.put_u8(status.into()));
-        self.client.flush().await
+        self.client.flush().await?;
+
+        if self.transaction.is_open() {
+            self.idle_until = self.transaction.timers().idle.map(|timeout| Instant::now() + timeout);
+        }
+        Ok(())
     }
 }

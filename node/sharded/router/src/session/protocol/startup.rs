@@ -23,6 +23,7 @@ use crate::session::context::Context;
 use crate::session::replication;
 use crate::session::shared::Shared;
 use crate::session::transaction::Transaction;
+use crate::session::transaction::timers::Timers;
 use crate::shards::RETRY_INTERVAL;
 use crate::users::Login;
 
@@ -54,7 +55,7 @@ pub(super) async fn start_session(
             Ok(None) => return Ok(None),
             Err(error) => return client.refuse(error).await,
         };
-    client.frames.trust();
+    client.frames.lock().await.trust();
     let database = credentials.options.iter().find(|(name, _)| name == "database").map(|(_, name)| name);
     let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
     let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
@@ -67,8 +68,8 @@ pub(super) async fn start_session(
         ("quartet.confined", ""),
     ];
     credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let context =
-        Arc::new(Context { handle: router.sessions.register(), router, direct, credentials, database });
+    let handle = router.sessions.register(&credentials.user);
+    let context = Arc::new(Context { router, direct, credentials, database, handle });
     if replication::mode(&context.credentials).is_some() {
         return match Box::pin(replication::serve(&context, &mut client)).await {
             Ok(()) => Ok(None),
@@ -86,6 +87,7 @@ pub(super) async fn start_session(
         skipping: false,
         pass: None,
         knows_types: false,
+        idle_until: None,
     };
     match session.open().await {
         Ok(()) => Ok(Some(session)),
@@ -120,7 +122,10 @@ impl Session {
         self.transaction.connections.identify().await;
         let connection =
             self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?;
-        self.client.report(&self.transaction.connections.get(connection)?.parameters);
+        let instance = self.transaction.connections.get(connection)?;
+        self.client.report(&instance.parameters);
+        // A short `statement_timeout` can fail this. The shards then enforce their own timers.
+        self.transaction.timers_of_login = Timers::read(instance).await.unwrap_or_default();
         Backend::KeyData.write_with(&mut self.client.out, |out| {
             out.put_u32(self.context.handle.key.0);
             out.put_u32(self.context.handle.key.1);
@@ -166,7 +171,8 @@ impl Client {
 
     async fn first_message(&mut self, router: &Shared) -> Result<Option<Vec<(String, String)>>, QueryError> {
         loop {
-            let Some(body) = self.frames.startup_message().await.map_err(QueryError::Client)? else {
+            let message = self.frames.lock().await.startup_message().await;
+            let Some(body) = message.map_err(QueryError::Client)? else {
                 return Ok(None);
             };
             let mut body = Reader::new(body);
@@ -255,7 +261,7 @@ impl Client {
     async fn response(&mut self) -> Result<Bytes, QueryError> {
         self.flush().await?;
         let gone = || QueryError::Client(io::ErrorKind::UnexpectedEof.into());
-        let frame = self.frames.next().await.map_err(QueryError::Client)?.ok_or_else(gone)?;
+        let frame = self.receive().await.map_err(QueryError::Client)?.ok_or_else(gone)?;
         if frame.tag != Frontend::SaslResponse {
             return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "expected a SASL response").into());
         }

@@ -36,7 +36,7 @@ pub(super) async fn serve(context: &Context, client: &mut Client) -> Result<(), 
     loop {
         client.flush().await?;
         tokio::select! {
-            frame = client.frames.next() => {
+            frame = client.receive() => {
                 let frame = frame.map_err(QueryError::Client)?;
                 let Some(frame) = frame.filter(|frame| frame.tag != Frontend::Terminate) else { return Ok(()) };
                 if frame.tag == Frontend::Query {

@@ -63,6 +63,9 @@ impl Transaction {
         self.cursors.end_transaction(sql == "COMMIT");
         self.listening.end_transaction(sql == "COMMIT");
         let mut instances = self.connections.several(&transaction.connections(|_| true));
+        for instance in &mut instances {
+            instance.keep_open = false;
+        }
         if instances.len() > 1 && !transaction.changes.is_empty() {
             // Its settings may have ended differently, for example on a shard that was prepared.
             for instance in &mut instances {

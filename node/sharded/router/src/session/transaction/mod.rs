@@ -8,6 +8,7 @@ pub(super) mod participants;
 mod settings;
 mod status;
 mod tenant;
+pub(super) mod timers;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,6 +20,7 @@ use quartet_plan::{Statement, Step};
 use self::cursors::Cursors;
 use self::listen::Listening;
 use self::participants::{Isolation, Participant};
+use self::timers::Timers;
 use super::client::Client;
 use super::connections::settings::Changes;
 use super::connections::{Access, Connection, Connections};
@@ -48,6 +50,8 @@ pub(super) struct Transaction {
     pub(super) listening: Listening,
     /// The reach of the current statement.
     pub(super) reach: Reach,
+    /// Those that the session has begun with.
+    pub(super) timers_of_login: Timers,
     open: Option<Open>,
     last_begin: Option<participants::KnownBegin>,
     /// The number of the session's last savepoint.
@@ -89,6 +93,8 @@ struct Open {
     kept: Vec<Arc<str>>,
     /// The catalog with uncommitted definitions.
     catalog: Option<Arc<Catalog>>,
+    /// `None` while those of the session apply.
+    timers: Option<Timers>,
 }
 
 struct Repeated {
@@ -101,6 +107,7 @@ struct Savepoint {
     /// A number from the session's counter.
     number: u64,
     catalog: Option<Arc<Catalog>>,
+    timers: Option<Timers>,
 }
 
 impl Open {
@@ -129,6 +136,7 @@ impl Transaction {
             cursors: Cursors::default(),
             listening: Listening::default(),
             reach: Reach::default(),
+            timers_of_login: Timers::default(),
             open: None,
             last_begin: None,
             counter: 0,
@@ -175,6 +183,7 @@ impl Transaction {
             changes: Changes::default(),
             copied_triggers: Vec::new(),
             catalog: None,
+            timers: None,
             is_chained: false,
             tenant: None,
             kept: Vec::new(),
@@ -227,6 +236,7 @@ impl Transaction {
                         name: name.clone(),
                         number: self.counter,
                         catalog: transaction.catalog.clone(),
+                        timers: transaction.timers,
                     });
                     transaction.steps.push(Repeated { sql: statement.text.clone(), savepoint });
                 }
@@ -320,6 +330,7 @@ impl Transaction {
         let savepoint = transaction.steps[at].savepoint.as_ref();
         let number = savepoint.map_or(0, |it| it.number);
         transaction.catalog = savepoint.and_then(|it| it.catalog.clone());
+        transaction.timers = savepoint.and_then(|it| it.timers);
         transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
         let first = transaction.participants.first().map(|participant| participant.connection);
         self.connections.settings.note_change();

@@ -207,10 +207,14 @@ impl Transaction {
 
     /// Makes the connections participants, with the transaction's savepoints and settings.
     async fn begin_on(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+        let keep_open = self.may_limit_idle_time();
         let Some(transaction) = &mut self.open else { return Ok(()) };
         let epoch = self.connections.settings.epoch();
         let is_unchanged = transaction.steps.is_empty() && transaction.changes.is_empty();
         let mut instances = self.connections.several(connections);
+        for instance in &mut instances {
+            instance.keep_open = keep_open;
+        }
 
         let known = self.last_begin.as_ref().filter(|it| it.epoch == epoch && it.sql == transaction.begin);
         if let Some(known) = known.filter(|_| is_unchanged && !instances.iter().any(|it| it.is_busy())) {

@@ -1,11 +1,13 @@
 //! Gives all shards of a transaction the settings that a statement has changed on one.
 
 use pg_query::NodeEnum;
+use pg_query::protobuf::VariableSetKind;
 use quartet_pgwire::Bind;
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{Action, Effects, Statement, is_custom_setting};
 
 use super::Transaction;
+use super::timers::Timers;
 use crate::instance::QueryError;
 use crate::pool::SettingValues as Values;
 use crate::session::client::Client;
@@ -45,6 +47,10 @@ impl Transaction {
         self.open.as_mut().map_or(&mut own, |it| &mut it.changes).add(connection, name.cloned());
         if self.open.is_some() {
             self.repeat(&statement.text, connection).await?;
+            if name.map_or_else(|| resets_all(statement), |name| Timers::has_setting(name)) {
+                let timers = Timers::read(self.connections.get(connection)?).await?;
+                self.set_timers(timers).await?;
+            }
             // It may have fired deferred triggers.
             if let Some(deferred) =
                 deferred.filter(|_| matches!(statement.node, NodeEnum::ConstraintsSetStmt(_)))
@@ -185,7 +191,11 @@ impl Transaction {
             instance.query(&sql).await?;
         }
         client.report(&instance.parameters);
-        self.repeat(&sql, *first).await
+        self.repeat(&sql, *first).await?;
+        if changed.keys().any(|name| Timers::has_setting(name)) {
+            self.set_timers(self.timers().with(&changed)).await?;
+        }
+        Ok(())
     }
 
     /// After a statement that may have continued earlier code.
@@ -200,4 +210,8 @@ impl Transaction {
         }
         Ok(())
     }
+}
+
+fn resets_all(statement: &Statement) -> bool {
+    matches!(&statement.node, NodeEnum::VariableSetStmt(set) if set.kind() == VariableSetKind::VarResetAll)
 }

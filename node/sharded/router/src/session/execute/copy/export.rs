@@ -150,7 +150,7 @@ impl Executor<'_> {
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1").into());
         }
         let columns: Vec<String> = description.columns.iter().map(|column| column.name.clone()).collect();
-        let (mut start, mut end) = (self.check_options(&columns, options).await?, &[][..]);
+        let header = self.check_options(&columns, options).await?;
         if options.encoding().is_some() {
             let why = "COPY TO from several shards supports only the encoding UTF8";
             return Err(
@@ -158,12 +158,13 @@ impl Executor<'_> {
             );
         }
         let is_binary = options.format == Format::Binary;
-        if is_binary {
-            (start, end) = Encoder::binary_frame();
-        }
         self.announce_copy(Backend::CopyOutResponse, options, columns.len());
-        self.send_copy_data(&start);
-        self.client.begin_filter(Filter::Copy(Box::new(Encoder::new(options, &columns))));
+        // Drivers expect the start of binary data in one message with what follows it, as PostgreSQL sends it.
+        let (start, end) = if is_binary { Encoder::binary_frame() } else { Default::default() };
+        if !is_binary {
+            self.send_copy_data(&header);
+        }
+        self.client.begin_filter(Filter::Copy(Box::new(Encoder::new(options, &columns)), start.clone()));
         let bind = Bind::default().with_results(vec![is_binary.into()]);
         let execution =
             Execution { prepared: &prepared, statement: &query, bind: &bind, describe: Describe::Nothing };
@@ -171,7 +172,8 @@ impl Executor<'_> {
         self.client.end_filter();
         let rows = rows_of(&tag.map_err(without_position)?);
         self.transaction.end_statement(self.client).await?;
-        self.send_copy_data(end);
+        let unsent = if rows == 0 { &start[..] } else { &[] };
+        self.send_copy_data(&[unsent, end].concat());
         Backend::CopyDone.write(&mut self.client.out);
         Ok(format!("COPY {rows}"))
     }

@@ -1,0 +1,80 @@
+//! The settings that are about the connection to the client. The router enforces them, because no shard sees the client.
+//!
+//! A shard would count the time in which the router works with other shards as idle. So the router stops its timer: see
+//! [`Instance::keep_open`](crate::instance::Instance::keep_open).
+
+use std::time::Duration;
+
+use super::Transaction;
+use crate::instance::{Instance, QueryError};
+use crate::pool::SettingValues as Values;
+
+const IDLE: &str = "idle_in_transaction_session_timeout";
+const CLIENT_CHECK: &str = "client_connection_check_interval";
+const UNITS_MS: [(&str, u64); 5] =
+    [("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+
+/// `None` if it is turned off.
+#[derive(Clone, Copy, Default)]
+pub(in crate::session) struct Timers {
+    pub(in crate::session) idle: Option<Duration>,
+    pub(in crate::session) client_check: Option<Duration>,
+}
+
+impl Timers {
+    pub(super) fn has_setting(name: &str) -> bool {
+        [IDLE, CLIENT_CHECK].contains(&name)
+    }
+
+    /// It takes no snapshot.
+    pub(in crate::session) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
+        let values = instance.query(&format!("SHOW {IDLE}; SHOW {CLIENT_CHECK}")).await?.concat();
+        let timer = |at: usize| duration(values.get(at)?);
+        Ok(Self { idle: timer(0), client_check: timer(1) })
+    }
+
+    pub(super) fn with(self, changed: &Values) -> Self {
+        let timer = |name: &str, before| changed.get(name).map_or(before, |value| duration(value));
+        Self { idle: timer(IDLE, self.idle), client_check: timer(CLIENT_CHECK, self.client_check) }
+    }
+}
+
+impl Transaction {
+    pub(in crate::session) fn timers(&self) -> Timers {
+        let local = self.open.as_ref().and_then(|open| open.timers);
+        local.unwrap_or_else(|| self.timers_of_login.with(self.connections.settings.values()))
+    }
+
+    /// After a statement has changed them in a transaction.
+    pub(super) async fn set_timers(&mut self, timers: Timers) -> Result<(), QueryError> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.timers = Some(timers);
+
+        if timers.idle.is_some() {
+            for instance in self.connections.several(&open.connections(|_| true)) {
+                if !std::mem::replace(&mut instance.keep_open, true) {
+                    instance.stop_idle_timer().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a shard that joins may get a limit for idle time, also by a rollback to a savepoint.
+    pub(super) fn may_limit_idle_time(&self) -> bool {
+        let of_session = self.timers_of_login.with(self.connections.settings.values());
+        of_session.idle.is_some() || self.open.as_ref().is_some_and(|open| open.timers.is_some())
+    }
+
+    /// Before the session works for its client.
+    pub(in crate::session) fn follow_client_check(&self) {
+        self.connections.termination.check_client_after(self.timers().client_check);
+    }
+}
+
+/// Reads a value as PostgreSQL shows it: a whole number with a unit, or 0.
+fn duration(value: &str) -> Option<Duration> {
+    let (number, unit) = value.split_at(value.find(|letter: char| !letter.is_ascii_digit())?);
+    let (_, unit_ms) = UNITS_MS.iter().find(|(name, _)| *name == unit)?;
+    Some(Duration::from_millis(number.parse::<u64>().ok()?.checked_mul(*unit_ms)?))
+}
