@@ -2,6 +2,7 @@
 
 use pg_query::protobuf::{AlterTableType, IndexElem, ObjectType, RangeVar, Token};
 use pg_query::{Node, NodeEnum};
+use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
 use crate::parse::action::{Action, Command};
@@ -15,7 +16,41 @@ use crate::parse::tokens::tokens;
 use crate::schema::database::Schema;
 use crate::schema::placement::{KeyType, Sharding};
 
+/// What CREATE INDEX CONCURRENTLY says.
+#[derive(Debug)]
+pub struct ConcurrentIndex {
+    /// Quoted.
+    pub table: String,
+    pub name: Option<String>,
+    pub if_missing: bool,
+}
+
 impl Statement {
+    pub fn concurrent_index(&self) -> Option<ConcurrentIndex> {
+        let NodeEnum::IndexStmt(index) = &self.node else { return None };
+        let table = index.relation.as_ref().filter(|_| index.concurrent)?;
+        let parts = [&table.schemaname, &table.relname].into_iter().filter(|part| !part.is_empty());
+        Some(ConcurrentIndex {
+            table: parts.map(|part| escape_identifier(part)).collect::<Vec<_>>().join("."),
+            name: Some(index.idxname.clone()).filter(|name| !name.is_empty()),
+            if_missing: index.if_not_exists,
+        })
+    }
+
+    /// Gives the index of CREATE INDEX CONCURRENTLY a name in the text, unless it has one.
+    #[must_use]
+    pub fn with_index_name(&self, name: &str) -> Self {
+        let mut named = self.clone();
+        if self.concurrent_index().is_some_and(|index| index.name.is_none())
+            && let Some(word) = tokens(&self.text).iter().find(|token| token.token() == Token::Concurrently)
+        {
+            named
+                .text
+                .insert_str(word.end.unsigned_abs() as usize, &format!(" {} ", escape_identifier(name)));
+        }
+        named
+    }
+
     /// The text for shards other than 0. An object may be missing there, after a CREATE INDEX CONCURRENTLY that failed.
     pub fn lenient_text(&self) -> Result<String, SqlError> {
         if let NodeEnum::CreateTableAsStmt(create) = &self.node

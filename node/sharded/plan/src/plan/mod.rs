@@ -1,7 +1,7 @@
 //! Runs the stages for each kind of statement.
 
 pub(crate) mod copy;
-mod definition;
+pub(crate) mod definition;
 mod foreign_key;
 mod lookup;
 mod statistics;

@@ -12,6 +12,7 @@
 mod align;
 mod describe;
 mod hide;
+pub(crate) mod indexes;
 mod new_database;
 mod statements;
 mod workers;

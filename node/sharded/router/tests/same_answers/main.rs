@@ -16,6 +16,8 @@ mod fixture;
 #[cfg(test)]
 mod guards;
 #[cfg(test)]
+mod indexes;
+#[cfg(test)]
 mod isolation;
 #[cfg(test)]
 mod keys;

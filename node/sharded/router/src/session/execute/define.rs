@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use pg_query::NodeEnum;
 use postgres_protocol::escape::escape_literal;
-use quartet_pgwire::{Bind, SqlError, SqlState};
+use quartet_pgwire::{Bind, SqlError};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{Command, Creation, Statement, shared_time};
 
 use super::prepared::Prepared;
 use super::response::{Describe, rows_of, without_position};
 use super::{Execution, Executor};
-use crate::commit::confirmed;
 use crate::guard;
 use crate::guard::{Definition, Effort};
 use crate::instance::{Instance, QueryError, value_on_each};
@@ -94,6 +93,7 @@ impl Executor<'_> {
             statement.check_foreign_keys(&before.schema)?;
         }
         self.transaction.begin(Kind::Statement);
+        let invalid = self.invalid_indexes(statement, &shards).await?;
         self.transaction.connections.settings.note_change();
         let time = matches!(statement.node, NodeEnum::AlterTableStmt(_) | NodeEnum::DoStmt(_))
             && (statement.scan.timed || before.timed);
@@ -135,6 +135,7 @@ impl Executor<'_> {
                 self.transaction.connections.get(*connection)?.queue(RESTORE_POLICIES)?;
             }
         }
+        self.check_indexes(&shards, &invalid).await?;
         if is_checked {
             let mut instances = self.transaction.connections.several(&connections);
             let names = statement.scan.relations.iter().map(|(_, name)| &name[..]).collect();
@@ -207,35 +208,6 @@ impl Executor<'_> {
             self.client.forward(&instance.notices);
         }
         tag.map_err(|error| if sql == statement.text { error } else { without_position(error) })
-    }
-
-    /// Runs a command that PostgreSQL may not allow in a transaction on one shard after the other.
-    async fn maintain(&mut self, statement: &Statement, shards: &[u16]) -> Result<String, QueryError> {
-        let mut tag = String::new();
-        for shard in shards {
-            let needs = Needs { snapshot: true, time: false };
-            let connection = self.transaction.enter(&[*shard], Access::Write, needs).await?[0];
-            if self.context.direct.is_none() {
-                let catalog = self.catalog().await?;
-                self.transaction.connections.get(connection)?.forget_old_plans(catalog.snapshot.fingerprint);
-            }
-            let mut done = self.command_at(connection, statement, false).await;
-            if !self.transaction.is_open() {
-                done = confirmed(self.transaction.connections.get(connection)?, done).await;
-                if done.is_err() && *shard != shards[0] {
-                    let why = format!("the command has run on the shards before shard {shard}");
-                    self.client.warn(SqlState::WARNING, &why);
-                }
-            }
-            tag = done?;
-        }
-        if matches!(
-            statement.node,
-            NodeEnum::IndexStmt(_) | NodeEnum::DropStmt(_) | NodeEnum::AlterTableStmt(_)
-        ) {
-            self.context.router.catalogs.announce_change(&self.context.database).await;
-        }
-        Ok(tag)
     }
 }
 

@@ -21,6 +21,7 @@ mod journal;
 mod large_objects;
 mod lending;
 mod lookup;
+mod maintain;
 mod modify;
 mod namesakes;
 mod now;
