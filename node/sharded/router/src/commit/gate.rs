@@ -95,6 +95,10 @@ impl<'a> Gate<'a> {
         Party::Reader.take_after(held, &mut self.instances()).await
     }
 
+    pub(crate) fn has_shards(&self) -> bool {
+        !self.admins.is_empty()
+    }
+
     /// Fails if the gate has not been closed all the time.
     pub(crate) async fn open(mut self) -> Result<(), QueryError> {
         on_each(&mut self.instances(), "ROLLBACK").await

@@ -203,6 +203,10 @@ impl Instance {
         Ok(())
     }
 
+    pub(crate) fn close_portal(&mut self, name: &str) -> io::Result<()> {
+        frontend::close(Subject::Portal.into(), name, &mut self.queued)
+    }
+
     /// Closes the portal with the first request after its name was dropped.
     pub(crate) fn close_portal_after(&mut self, name: &Arc<str>) {
         self.portals.push((name.to_string(), Arc::downgrade(name)));

@@ -7,7 +7,7 @@
 use std::io;
 
 use postgres_protocol::message::frontend;
-use quartet_pgwire::{Bind, Subject};
+use quartet_pgwire::{Bind, Delivery, Subject};
 
 use super::{Instance, QueryError, on_each};
 
@@ -20,23 +20,26 @@ const WITH_WAITS: &str =
 const RELEASE: &str = "RELEASE quartet_locks";
 const UNDO: &str = "ROLLBACK TO quartet_locks; RELEASE quartet_locks";
 
-/// The name of a statement that is prepared, run and closed at once.
+/// The name of a statement and its portal that are prepared, run and closed at once.
 const STEP: &str = "quartet_step";
 
 impl Instance {
-    /// In a transaction: the next request is a try. [`end_try`] must follow.
+    /// In a transaction: the next requests are a try. [`end_try`] must follow.
     pub(crate) fn begin_try(&mut self) -> io::Result<()> {
         self.queue(WITHOUT_WAITS)
     }
 
-    /// Like [`Self::queue`], which would drop the unnamed statement.
+    /// Like [`Self::queue`], which would drop the unnamed statement and portal.
     fn queue_named(&mut self, statements: &[&str]) -> io::Result<()> {
         // An error may have kept it from being closed.
         self.close_named(STEP);
+        let mut bind = Bind::default();
+        bind.delivery = Delivery::Portal(STEP.into());
         for sql in statements {
             frontend::parse(STEP, sql, [], &mut self.queued)?;
-            Bind::default().write(&mut self.queued, STEP);
-            frontend::execute("", 0, &mut self.queued)?;
+            bind.write(&mut self.queued, STEP);
+            frontend::execute(STEP, 0, &mut self.queued)?;
+            self.close_portal(STEP)?;
             frontend::close(Subject::Statement.into(), STEP, &mut self.queued)?;
         }
         frontend::sync(&mut self.queued);

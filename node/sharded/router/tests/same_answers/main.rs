@@ -45,6 +45,8 @@ mod sessions;
 mod shortcuts;
 #[cfg(test)]
 mod stamps;
+#[cfg(test)]
+mod waits;
 
 use std::fmt::Write;
 

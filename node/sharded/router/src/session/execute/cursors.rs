@@ -94,15 +94,23 @@ impl Executor<'_> {
         cursor.shards = connections.iter().map(|connection| connection.shard).collect();
         let sql = format!("{start}{}", query.sql);
         let request = Request { number: None, sql: &sql, ..query };
-        let (router, requests) = (self.context.router.clone(), vec![request; connections.len()]);
+
+        // DECLARE plans its query only when it runs, and must not wait for a lock then if the gate is closed.
+        let bind = query.bind.with_results(Vec::new());
+        let locking =
+            if connections.len() > 1 { Request { number: None, bind: &bind, ..query } } else { request };
+        let (router, requests) = (self.context.router.clone(), vec![locking; connections.len()]);
         let (gate, oids) =
-            self.parse_and_close_gate(&router, Spread::new(catalog, &requests, connections)).await?;
+            self.bind_and_close_gate(&router, Spread::new(catalog, &requests, connections)).await?;
         // Only a cursor on one shard has its check here, and it needs no gate.
         self.stop_if_outdated()?;
         let mut instances = self.transaction.connections.several(connections);
         let opens = instances.iter_mut().zip(&oids).map(async |(instance, oids)| {
-            request.bind(instance, oids).await?;
-            Request::execute(instance).await?;
+            if connections.len() > 1 {
+                request.send(instance, oids, false).await?;
+            } else {
+                Request::execute(instance).await?;
+            }
             instance.rows().await.map(drop)
         });
         let opened = join_all(opens.collect::<Vec<_>>()).await;

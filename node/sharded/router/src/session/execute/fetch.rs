@@ -13,6 +13,7 @@ use super::response::{Describe, Request, relay};
 use super::sources::{Arrived, can_read_twice, uses_of_definitions};
 use super::{Execution, Executor, Planned};
 use crate::instance::QueryError;
+use crate::interrupts::Interrupt;
 use crate::session::connections::Connection;
 
 /// How many more rows a sorted join gets if the first ones were too few. After that, it gets all.
@@ -272,10 +273,24 @@ impl Executor<'_> {
         {
             let lock = format!("LOCK {} IN SHARE ROW EXCLUSIVE MODE", fetching.plan.changed.join(", "));
             for reader in fetching.readers {
-                self.transaction.connections.get(*reader)?.query(&lock).await?;
+                let locked = self.transaction.connections.get(*reader)?.query(&lock).await;
+                locked.map_err(|error| self.with_advice(error))?;
             }
         }
         Ok(())
+    }
+
+    /// For a deadlock on the lock of [`Self::lock_targets`], which one server would not take.
+    fn with_advice(&self, error: QueryError) -> QueryError {
+        let is_across_shards = error.code() == SqlState::QUERY_CANCELED
+            && self.context.handle.interrupts.reason() == Some(Interrupt::Deadlock);
+        if !is_across_shards && error.code() != SqlState::T_R_DEADLOCK_DETECTED {
+            return error;
+        }
+
+        let hint = "Under READ COMMITTED, a change that reads rows of other shards locks its table against other writers. \
+                    Run the transaction again, or use REPEATABLE READ, which needs no such lock.";
+        Interrupt::Deadlock.error().hint(hint).into()
     }
 
     /// Reads the rows in the current transaction. The plan may be a cautious one afterwards.

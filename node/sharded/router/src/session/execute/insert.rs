@@ -145,13 +145,8 @@ impl Executor<'_> {
             shards.insert(0, 0);
         }
         let connections = self.transaction.enter_for_more(&shards, query.scan.timed || catalog.timed).await?;
-        self.transaction.before_code(
-            &connections[..1],
-            execution.statement,
-            execution.bind,
-            catalog,
-            plan.effects,
-        );
+        // Shard 0 runs only the query, so it does not lock the table.
+        self.transaction.before_code(&connections[..1], &query, execution.bind, catalog, plan.effects);
         if shards.len() == 1 && may_lock_targets(planned) {
             self.confirm_catalog(planned, &connections).await?;
         }

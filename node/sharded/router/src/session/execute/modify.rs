@@ -75,7 +75,7 @@ impl Executor<'_> {
         self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
         let (router, requests) = (self.context.router.clone(), vec![filled.request(); shards.len()]);
         let (gate, oids) = self
-            .parse_and_close_gate(&router, Spread::new(catalog, &requests, &connections))
+            .bind_and_close_gate(&router, Spread::new(catalog, &requests, &connections))
             .await
             .map_err(without_position)?;
         let mut instances = self.transaction.connections.several(&connections);

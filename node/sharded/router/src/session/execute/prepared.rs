@@ -257,7 +257,7 @@ impl Executor<'_> {
                 .await?[0];
             self.ask_at(home, &statement.text, &prepared.types(), &catalog).await?
         } else {
-            self.ask(&statement.text, &prepared.types(), &catalog).await?
+            self.ask(statement, &prepared.types(), &catalog).await?
         });
         if known.is_some_and(|known| known.description.columns != description.columns) {
             return Err(changed_result().into());
@@ -268,10 +268,21 @@ impl Executor<'_> {
     }
 
     /// Asks a shard that the transaction already uses, so that it does not spread to another one.
-    async fn ask(&mut self, sql: &str, types: &[u32], catalog: &Catalog) -> Result<Description, QueryError> {
+    async fn ask(
+        &mut self,
+        statement: &Statement,
+        types: &[u32],
+        catalog: &Catalog,
+    ) -> Result<Description, QueryError> {
+        let sql = &statement.text;
         if let Some(first) = self.transaction.first_participant() {
+            // Parse locks the tables. DDL may have them on the first shards, and wait for this transaction on a later one.
+            let distributed = statement.scan.relations.iter().map(|(_, name)| name.clone());
+            let distributed: Vec<_> =
+                distributed.filter(|name| catalog.schema.table(name).is_some()).collect();
+            let shard = self.transaction.first_shard_with(&distributed).unwrap_or(first.shard);
             let needs = Needs { snapshot: true, time: false };
-            let connections = self.transaction.enter(&[first.shard], Access::Write, needs).await?;
+            let connections = self.transaction.enter(&[shard], Access::Write, needs).await?;
             return self.ask_at(connections[0], sql, types, catalog).await;
         }
         let mut access = self.access(!self.transaction.is_open());

@@ -1,11 +1,11 @@
 //! Starts a statement on several shards at the same time, with snapshots that contain the same commits.
 //!
 //! 1. Parse locks the tables, and the gate is closed.
-//! 2. Bind takes the snapshots.
+//! 2. Bind plans the statement, which locks indexes and partitions, and takes the snapshots.
 //! 3. The gate is opened.
 //!
-//! Step 1 is tried on all shards at once. If a table is locked, the gate is opened again, because it must not wait for DDL.
-//! The statement then takes its locks in the order of the shards, as DDL does.
+//! Steps 1 and 2 are tried on all shards at once. If something is locked, the gate is opened again, because it must not wait for
+//! DDL. The statement then takes its locks in the order of the shards, as DDL does, and is bound a second time.
 
 use std::sync::Arc;
 
@@ -47,16 +47,10 @@ impl Executor<'_> {
         executes: bool,
     ) -> Result<(), QueryError> {
         let router = self.context.router.clone();
-        let (gate, oids) = self.parse_and_close_gate(&router, spread).await?;
+        let (gate, _) = self.bind_and_close_gate(&router, spread).await?;
 
-        let mut instances = self.transaction.connections.several(spread.connections);
-        let mut binds = Vec::new();
-        for ((instance, request), oids) in instances.iter_mut().zip(spread.requests).zip(&oids) {
-            binds.push(request.bind(instance, oids));
-        }
-        let mut outcome: Result<(), QueryError> = join_all(binds).await.into_iter().collect();
-
-        for instance in instances {
+        let mut outcome = Ok(());
+        for instance in self.transaction.connections.several(spread.connections) {
             if executes && outcome.is_ok() {
                 outcome = Request::execute(instance).await;
             }
@@ -64,8 +58,8 @@ impl Executor<'_> {
         gate.open().await.and(outcome)
     }
 
-    /// The caller then takes the snapshots, and opens the gate.
-    pub(super) async fn parse_and_close_gate<'a>(
+    /// The caller opens the gate when the statement has its snapshots. A SELECT has them already.
+    pub(super) async fn bind_and_close_gate<'a>(
         &mut self,
         router: &'a Shared,
         spread: Spread<'_>,
@@ -76,27 +70,47 @@ impl Executor<'_> {
         let instances = self.transaction.connections.several(spread.connections);
         let targets: Vec<_> = instances.iter().filter(|_| needs_gate).map(|it| it.target.clone()).collect();
 
-        let mut gate = Gate::connect(&router.shards, database, &targets, interrupts).await?;
-        let (parsed, tried) = tokio::join!(self.try_to_parse(spread, &oids), gate.try_to_close());
-        tried?;
-        if matches!(parsed, Ok(true)) {
-            gate.close_rest().await?;
-            return Ok((gate, oids));
+        if spread.connections.len() > 1 {
+            // A try cannot undo an error of the router.
+            for (request, oids) in spread.requests.iter().zip(&oids) {
+                oids.parameters(request.bind, request.types)?;
+            }
+
+            let mut gate = Gate::connect(&router.shards, database, &targets, interrupts).await?;
+            let (mut outcome, tried) = tokio::join!(self.begin_try(spread, &oids), gate.try_to_close());
+            tried?;
+            if outcome.is_ok() && !self.is_outdated(spread) {
+                gate.close_rest().await?;
+                outcome = self.bind_each(spread, &oids).await;
+            }
+
+            match self.end_try(spread, outcome).await {
+                Ok(true) => return Ok((gate, oids)),
+                failed => gate.open().await.and(failed)?,
+            };
         }
 
-        gate.open().await?;
-        parsed?;
-        self.parse_in_order(spread, &oids).await?;
-        Ok((Gate::close(&router.shards, database, &targets, interrupts).await?, oids))
+        self.lock_in_order(spread, &oids, true).await?;
+        let gate = Gate::close(&router.shards, database, &targets, interrupts).await?;
+        if gate.has_shards() {
+            for (connection, request) in spread.connections.iter().zip(spread.requests) {
+                self.transaction.connections.get(*connection)?.close_portal(request.bind.server_portal())?;
+            }
+            self.bind_each(spread, &oids).await?;
+        }
+        Ok((gate, oids))
     }
 
     /// Only locks the tables.
     pub(super) async fn parse_together(&mut self, spread: Spread<'_>) -> Result<(), QueryError> {
         let oids = self.oids_for(spread).await?;
-        if !self.try_to_parse(spread, &oids).await? {
-            self.parse_in_order(spread, &oids).await?;
+        if spread.connections.len() > 1 {
+            let outcome = self.begin_try(spread, &oids).await;
+            if self.end_try(spread, outcome).await? {
+                return Ok(());
+            }
         }
-        Ok(())
+        self.lock_in_order(spread, &oids, false).await
     }
 
     /// Also makes each connection forget the plans for older catalogs.
@@ -112,14 +126,13 @@ impl Executor<'_> {
         join_all(reads).await.into_iter().collect()
     }
 
-    /// False if it holds no new locks, and [`Self::parse_in_order`] must follow.
-    async fn try_to_parse(&mut self, spread: Spread<'_>, oids: &[Arc<Oids>]) -> Result<bool, QueryError> {
-        let [first, _, ..] = *spread.connections else { return Ok(false) };
+    /// Parses the requests without waiting for a lock. [`Self::end_try`] must follow.
+    async fn begin_try(&mut self, spread: Spread<'_>, oids: &[Arc<Oids>]) -> Result<(), QueryError> {
         for instance in self.transaction.connections.several(spread.connections) {
             instance.begin_try()?;
         }
         if let Some(planned) = spread.unchecked {
-            self.queue_check(planned, first).await?;
+            self.queue_check(planned, spread.connections[0]).await?;
         }
 
         let mut instances = self.transaction.connections.several(spread.connections);
@@ -127,21 +140,51 @@ impl Executor<'_> {
         for ((instance, request), oids) in instances.iter_mut().zip(spread.requests).zip(oids) {
             parses.push(request.parse(instance, oids));
         }
-        let outcome = join_all(parses).await.into_iter().collect();
-
-        let is_parsed = end_try(&mut instances, outcome).await?;
-        if is_parsed && spread.unchecked.is_some() {
-            self.stop_if_outdated()?;
-        }
-        Ok(is_parsed)
+        join_all(parses).await.into_iter().collect()
     }
 
-    async fn parse_in_order(&mut self, spread: Spread<'_>, oids: &[Arc<Oids>]) -> Result<(), QueryError> {
+    async fn bind_each(&mut self, spread: Spread<'_>, oids: &[Arc<Oids>]) -> Result<(), QueryError> {
+        let mut instances = self.transaction.connections.several(spread.connections);
+        let mut binds = Vec::new();
+        for ((instance, request), oids) in instances.iter_mut().zip(spread.requests).zip(oids) {
+            binds.push(request.bind(instance, oids));
+        }
+        join_all(binds).await.into_iter().collect()
+    }
+
+    /// False if it holds no new locks, and [`Self::lock_in_order`] must follow.
+    async fn end_try(
+        &mut self,
+        spread: Spread<'_>,
+        outcome: Result<(), QueryError>,
+    ) -> Result<bool, QueryError> {
+        let has_locks =
+            end_try(&mut self.transaction.connections.several(spread.connections), outcome).await?;
+        if has_locks && spread.unchecked.is_some() {
+            self.stop_if_outdated()?;
+        }
+        Ok(has_locks)
+    }
+
+    fn is_outdated(&mut self, spread: Spread<'_>) -> bool {
+        spread.unchecked.is_some() && self.has_mismatch()
+    }
+
+    async fn lock_in_order(
+        &mut self,
+        spread: Spread<'_>,
+        oids: &[Arc<Oids>],
+        binds: bool,
+    ) -> Result<(), QueryError> {
         if let Some(planned) = spread.unchecked {
             self.confirm_catalog(planned, spread.connections).await?;
         }
         for ((connection, request), oids) in spread.connections.iter().zip(spread.requests).zip(oids) {
-            request.parse(self.transaction.connections.get(*connection)?, oids).await?;
+            let instance = self.transaction.connections.get(*connection)?;
+            request.parse(instance, oids).await?;
+            if binds {
+                request.bind(instance, oids).await?;
+            }
         }
         Ok(())
     }
