@@ -32,6 +32,8 @@ pub(crate) struct Client {
     pub(crate) flush_timeout: Duration,
     /// The transaction status from the last ReadyForQuery: `I`, `T` or `E`.
     pub(crate) status: char,
+    /// The process ID from the login.
+    pub(crate) process: u32,
     /// The settings from all ParameterStatus messages.
     pub(crate) settings: BTreeMap<String, String>,
 }
@@ -92,7 +94,8 @@ impl Login {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let (received, settings) = (BytesMut::new(), BTreeMap::new());
-        let mut client = Client { stream, received, flush_timeout: WAIT_TIMEOUT, status: 'I', settings };
+        let mut client =
+            Client { stream, received, flush_timeout: WAIT_TIMEOUT, status: 'I', process: 0, settings };
         let mut scram = ScramSha256::new(self.password.as_bytes(), ChannelBinding::unsupported());
         let mut out = BytesMut::new();
         let startup = [("user", self.user), ("database", &self.database), ("options", options)];
@@ -111,6 +114,7 @@ impl Login {
                 }
                 .unwrap(),
                 (b'E', body) => return Err(report(body)),
+                (b'K', mut body) => client.process = body.get_u32(),
                 (b'Z', _) => return Ok(client),
                 _ => {}
             }

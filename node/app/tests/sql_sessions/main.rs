@@ -25,6 +25,7 @@ mod capacity;
 mod case;
 mod client;
 mod compare;
+mod concurrent;
 mod crossed;
 mod grammar;
 mod migrations;
