@@ -106,7 +106,7 @@ impl Resource {
         Self::read(kubectl, kind, kubectl.json(&["get", &kind.path(name)]).await?)
     }
 
-    fn read(kubectl: &Kubectl, kind: Kind, object: Value) -> Result<Self> {
+    pub(crate) fn read(kubectl: &Kubectl, kind: Kind, object: Value) -> Result<Self> {
         let metadata = ObjectMeta::deserialize(&object["metadata"])?;
         let status = Option::<Status>::deserialize(&object["status"])
             .context("cannot read the status; use the plugin of the operator's version")?;

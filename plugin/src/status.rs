@@ -65,9 +65,19 @@ fn headline(resource: &Resource) -> String {
     if !resource.is_observed() {
         format!("{resource}: the operator has not seen the current spec. If that lasts, check that it runs.")
     } else if resource.is_ready() {
-        format!("{resource} is Ready, with {} members.", resource.status.member_summary)
+        format!("{resource} is Ready, with {} members.{}", resource.status.member_summary, problem(resource))
     } else {
-        format!("{resource} is NOT Ready. {}", resource.explain("Ready"))
+        format!("{resource} is NOT Ready. {}{}", resource.explain("Ready"), problem(resource))
+    }
+}
+
+/// Empty if the resource is not Degraded, or if Ready says the same.
+fn problem(resource: &Resource) -> String {
+    let degraded = resource.explain("Degraded");
+    if resource.holds("Degraded") && degraded != resource.explain("Ready") {
+        format!(" Problem: {degraded}")
+    } else {
+        String::new()
     }
 }
 
@@ -127,9 +137,36 @@ fn table(rows: &[Value], fields: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
     use serde_json::json;
 
     use super::*;
+    use crate::args::Args;
+    use crate::resource::Kind;
+
+    #[test]
+    fn the_first_line_names_the_problem_once() {
+        let kubectl = Args::parse_from(["x", "status", "storage/files"]).kubectl;
+        let first_line = |ready: [&str; 2], degraded: [&str; 2]| {
+            let conditions = [("Ready", ready), ("Degraded", degraded)].map(|(name, [status, reason])| {
+                json!({"type": name, "status": status, "reason": reason, "message": "Why.",
+                    "lastTransitionTime": "2026-01-01T00:00:00Z"})
+            });
+            let object = json!({"kind": "StorageCluster", "metadata": {"namespace": "shop", "name": "files"},
+                "status": {"conditions": conditions, "memberSummary": "3/3"}});
+            headline(&Resource::read(&kubectl, Kind::Storage, object).unwrap())
+        };
+        let (ready, lost) = (["True", "AllMembersReady"], ["True", "FilesLost"]);
+
+        for (line, end) in [
+            (first_line(ready, ["False", "Healthy"]), "Ready, with 3/3 members."),
+            (first_line(ready, lost), "Ready, with 3/3 members. Problem: FilesLost: Why."),
+            (first_line(["False", "Growing"], lost), "NOT Ready. Growing: Why. Problem: FilesLost: Why."),
+            (first_line(["False", "DataLost"], ["True", "DataLost"]), "NOT Ready. DataLost: Why."),
+        ] {
+            assert_eq!(line, format!("StorageCluster shop/files is {end}"));
+        }
+    }
 
     #[test]
     fn an_unready_pod_contradicts_a_ready_status() {
