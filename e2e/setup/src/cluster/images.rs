@@ -194,14 +194,18 @@ pub(super) async fn exists(image: &str) -> bool {
     Command::new("docker").args(["image", "inspect", image]).succeeds().await
 }
 
-/// Whether the registry has the image. Asks Docker, which knows the proxy if there is one, and gives up on a registry
-/// that it cannot reach. A slow registry is not an absent one.
+/// Whether Docker can pull the image, which it then has.
 pub(super) async fn is_published(image: &str) -> Result<bool> {
-    let inspect = Command::new("docker").args(["manifest", "inspect", image]);
-    match inspect.deadline(IMAGE_DEADLINE).text().await {
+    pulls(Command::new("docker"), image).await
+}
+
+/// Only a pull goes through the daemon, with its mirror and proxy. The daemon gives up on a registry that it cannot
+/// reach. A slow registry is not an absent one.
+async fn pulls(docker: Command, image: &str) -> Result<bool> {
+    match docker.args(["pull", "--quiet", image]).deadline(IMAGE_DEADLINE).text().await {
         Ok(_) => Ok(true),
         Err(command::Error::Failed { .. }) => Ok(false),
-        Err(error) => Err(error).context("ask the registry"),
+        Err(error) => Err(error).with_context(|| format!("pull {image}")),
     }
 }
 
@@ -317,6 +321,13 @@ mod tests {
         ] {
             assert_eq!(outdated(&listed.replace(' ', "\n"), current), old, "{listed}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_registry_that_only_the_daemon_reaches_is_used() {
+        let docker = || Command::new("sh").args(["-c", r#"[ "$1 $3" = "pull mirrored" ]"#, "docker"]);
+        assert!(pulls(docker(), "mirrored").await.unwrap());
+        assert!(!pulls(docker(), "absent").await.unwrap());
     }
 
     #[test]

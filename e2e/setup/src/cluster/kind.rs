@@ -24,7 +24,7 @@ const POLICY: &str = "e2e/kind/audit-policy.yaml";
 const CREATING: &str = "creating";
 /// Linux's default of 128 is too few for several hosts with their pods.
 const INOTIFY_INSTANCES_MIN: u32 = 256;
-/// Its presence shows that a registry is reachable. kind itself selects the image of its version.
+/// Pulling it shows that a registry is reachable. kind itself selects the image of its version.
 const PROBED_IMAGE: &str = "docker.io/kindest/node:v1.35.0";
 
 /// Starts or creates the cluster and waits until all hosts are Ready. Call [`prepare`] first. Returns a description.
