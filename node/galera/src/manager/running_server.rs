@@ -348,9 +348,11 @@ fn server_state(
 
 #[cfg(test)]
 mod tests {
+    use quartet_client::galera::MemberState;
+
     use super::*;
     use crate::decide::Join;
-    use crate::manager::fixture::Fixture;
+    use crate::manager::fixture::{Fixture, at};
     use crate::server::status::tests::status;
 
     const DURATION: Duration = Duration::from_secs(3);
@@ -373,6 +375,25 @@ mod tests {
             let has_primary =
                 |peer: &Peer| running.no_primary_for(Instant::now(), std::slice::from_ref(peer)).is_none();
             assert_eq!((has_primary(&late), has_primary(&refusing)), (is_accepted, false), "{line}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_loses_its_primary_component_before_it_is_synced_waits_only_for_a_moment() {
+        let join = Start::Join(Join { addresses: vec![], donors: vec![], from: None, group: None });
+        for start in [join, Start::Bootstrap(at(1))] {
+            let mut it = Fixture::new();
+            it.start_server(&start).cleanup = StartCleanup::MarkersRemoved;
+            it.report_status(&[("wsrep_local_state", "3")], Duration::ZERO, 0);
+            let lost = Instant::now() + 10 * DURATION;
+            it.manager.state.running_mut().unwrap().note_other_primary(lost, false);
+            it.report_status(&[NON_PRIMARY], Duration::ZERO, 0);
+            assert_eq!(it.state(), MemberState::Joining, "the operator waits for it");
+
+            let running = it.manager.state.running_mut().unwrap();
+            assert_eq!(running.no_primary_for(lost + DURATION, &[]), Some(DURATION));
+            running.cleanup = StartCleanup::Done;
+            assert_eq!(running.no_primary_for(lost + DURATION, &[]), None, "it can get a permission");
         }
     }
 
