@@ -32,6 +32,17 @@ async fn the_donor_dies_while_the_joiner_prepares_its_copy() {
     lose_donor(galera, writer).await;
 }
 
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_donor_dies_while_the_joiner_starts_with_its_copy() {
+    let (galera, writer) = two_joiners().await;
+    signal(hold_preparation(&galera).await, Signal::CONT);
+
+    until_true("the joiner has its copy", async || galera.cluster.log(1).contains("joiner -> initializing"))
+        .await;
+    lose_donor(galera, writer).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_donor_dies_while_the_joiner_catches_up() {
     let (mut galera, writer) = two_joiners().await;
