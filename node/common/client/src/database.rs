@@ -25,6 +25,9 @@ pub const NEW_DATABASE_READY: &str = "ready";
 pub const PROBLEM: &str = "quartet.problem";
 /// The entry of [`Settings::parameters`] with `failover.leaseDuration`. Older managers would refuse a new field.
 pub const LEASE_PARAMETER: &str = "quartet.lease_ms";
+/// The instances' own `client_connection_check_interval`, with which they notice that a router has gone. Its unusual value tells
+/// routers that no user has asked for a check of clients.
+pub const ROUTER_CHECK_INTERVAL: &str = "1999ms";
 /// On the authenticated port of a router: GET returns [`Reachability`].
 pub const REACHABILITY_PATH: &str = "/v1/reachability";
 

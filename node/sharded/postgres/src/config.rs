@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use quartet_client::database::INTERNAL_USER;
+use quartet_client::database::{INTERNAL_USER, ROUTER_CHECK_INTERVAL};
 use quartet_security::Mode;
 use quartet_topology::message::Id;
 
@@ -80,7 +80,7 @@ impl Config<'_> {
         set("tcp_keepalives_interval", "5s");
         set("tcp_keepalives_count", "5");
         set("tcp_user_timeout", "30s");
-        set("client_connection_check_interval", "2s");
+        set("client_connection_check_interval", ROUTER_CHECK_INTERVAL);
         for (name, value) in self.parameters {
             set(name, value);
         }

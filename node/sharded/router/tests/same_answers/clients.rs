@@ -1,6 +1,7 @@
 //! What a driver relies on: its process ID, its timeouts, and the messages of COPY.
 
 use futures::TryStreamExt;
+use quartet_client::database::ROUTER_CHECK_INTERVAL;
 use quartet_test_support::until_true;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
@@ -162,7 +163,8 @@ fn a_client_that_dies_during_a_statement_loses_its_locks_if_it_is_checked() {
         }
         assert_eq!(lines(&other, "SELECT value FROM data").await, ["aa", "aa"]);
 
-        die("", "UPDATE data SET value = 'done' || pg_sleep(3)::text WHERE id = 9").await;
+        let of_managers = format!("-c client_connection_check_interval={ROUTER_CHECK_INTERVAL}");
+        die(&of_managers, "UPDATE data SET value = 'done' || pg_sleep(4)::text WHERE id = 9").await;
         let is_done = async || lines(&other, "SELECT value FROM data WHERE id = 9").await == ["done"];
         until_true("the statement ends without the setting", is_done).await;
     });

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use quartet_client::database::ROUTER_CHECK_INTERVAL;
+
 use super::Transaction;
 use crate::instance::{Instance, QueryError};
 use crate::pool::SettingValues as Values;
@@ -29,13 +31,19 @@ impl Timers {
     /// It takes no snapshot.
     pub(in crate::session) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
         let values = instance.query(&format!("SHOW {IDLE}; SHOW {CLIENT_CHECK}")).await?.concat();
-        let timer = |at: usize| duration(values.get(at)?);
-        Ok(Self { idle: timer(0), client_check: timer(1) })
+        let shown = [IDLE, CLIENT_CHECK].map(str::to_owned).into_iter().zip(values);
+        Ok(Self::default().with(&shown.collect()))
     }
 
     pub(super) fn with(self, changed: &Values) -> Self {
-        let timer = |name: &str, before| changed.get(name).map_or(before, |value| duration(value));
-        Self { idle: timer(IDLE, self.idle), client_check: timer(CLIENT_CHECK, self.client_check) }
+        let idle = changed.get(IDLE).map_or(self.idle, |value| duration(value));
+        let client_check = match changed.get(CLIENT_CHECK) {
+            None => self.client_check,
+            // As on one server, a statement outlives its client unless the user has asked for the check.
+            Some(value) if value == ROUTER_CHECK_INTERVAL => None,
+            Some(value) => duration(value),
+        };
+        Self { idle, client_check }
     }
 }
 
