@@ -9,6 +9,8 @@ pub struct Outcome {
     pub name: String,
     pub took: Duration,
     pub verdict: Verdict,
+    /// The number of tests that it stands for. Only a group has several.
+    pub tests: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,13 +28,14 @@ impl Outcome {
             Ok(()) => Verdict::Passed,
             Err(error) => Verdict::Failed(format!("{error:#}")),
         };
-        let outcome = Self { name: name.to_owned(), took, verdict };
+        let outcome = Self { name: name.to_owned(), took, verdict, tests: 1 };
         println!("    {}", outcome.line());
         outcome
     }
 
     pub fn skipped(name: &str, why: &str) -> Self {
-        Self { name: name.to_owned(), took: Duration::ZERO, verdict: Verdict::Skipped(why.to_owned()) }
+        let verdict = Verdict::Skipped(why.to_owned());
+        Self { name: name.to_owned(), took: Duration::ZERO, verdict, tests: 1 }
     }
 
     pub fn line(&self) -> String {
@@ -52,15 +55,26 @@ pub fn print(outcomes: &[Outcome]) -> bool {
     for outcome in outcomes {
         println!("{}", outcome.line());
     }
-    let count =
-        |wanted: fn(&Verdict) -> bool| outcomes.iter().filter(|outcome| wanted(&outcome.verdict)).count();
-    let passed = count(|verdict| *verdict == Verdict::Passed);
-    let failed = count(|verdict| matches!(verdict, Verdict::Failed(_)));
     println!("\nslowest: {}", slowest(outcomes).join(", "));
-    let skipped = outcomes.len() - passed - failed;
+    println!("\n{}", summary(outcomes));
+
+    let has_failed = outcomes.iter().any(|outcome| matches!(outcome.verdict, Verdict::Failed(_)));
+    !has_failed && outcomes.iter().any(|outcome| outcome.verdict == Verdict::Passed)
+}
+
+/// Counts each test of a group that has passed. A group that has failed counts once.
+fn summary(outcomes: &[Outcome]) -> String {
+    let (mut passed, mut failed, mut skipped) = (0, 0, 0);
+    for outcome in outcomes {
+        match outcome.verdict {
+            Verdict::Passed => passed += outcome.tests,
+            Verdict::Failed(_) => failed += 1,
+            Verdict::Skipped(_) => skipped += 1,
+        }
+    }
+
     let skipped = if skipped == 0 { String::new() } else { format!(", {skipped} skipped") };
-    println!("\n{passed} passed, {failed} failed{skipped}");
-    failed == 0 && passed > 0
+    format!("{passed} passed, {failed} failed{skipped}")
 }
 
 /// The five outcomes that took longest.
@@ -76,13 +90,20 @@ mod tests {
     use super::*;
 
     fn outcome(verdict: Verdict) -> Outcome {
-        Outcome { name: "one".to_owned(), took: Duration::from_millis(1500), verdict }
+        Outcome { name: "one".to_owned(), took: Duration::from_millis(1500), verdict, tests: 1 }
     }
 
     #[test]
     fn one_failure_fails_the_run() {
         assert!(print(&[outcome(Verdict::Passed)]));
         assert!(!print(&[outcome(Verdict::Passed), outcome(Verdict::Failed("why".to_owned()))]));
+    }
+
+    #[test]
+    fn the_summary_counts_the_tests_of_a_group() {
+        let group = Outcome { tests: 40, ..outcome(Verdict::Passed) };
+        let outcomes = [group, outcome(Verdict::Passed), outcome(Verdict::Skipped("no".to_owned()))];
+        assert_eq!(summary(&outcomes), "41 passed, 0 failed, 1 skipped");
     }
 
     #[test]
@@ -96,7 +117,7 @@ mod tests {
         let took = |name: &str, seconds| Outcome {
             name: name.to_owned(),
             took: Duration::from_secs(seconds),
-            verdict: Verdict::Passed,
+            ..outcome(Verdict::Passed)
         };
         assert_eq!(slowest(&[took("a", 2), took("b", 60)]), ["b 60 s", "a 2 s"]);
     }

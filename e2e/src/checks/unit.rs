@@ -55,7 +55,11 @@ pub(super) async fn run(checks: Checks<'_>) -> Vec<Outcome> {
         let built = async { Box::pin(build(checks, &groups, is_long)).await.map(|built| programs = built) };
         outcomes.push(one(build_name, built).await);
         for (name, group) in chosen {
-            outcomes.push(one(name, Box::pin(run_group(checks, name, group, &programs))).await);
+            let mut tests = 1;
+            let run =
+                async { Box::pin(run_group(checks, name, group, &programs)).await.map(|ran| tests = ran) };
+            let outcome = one(name, run).await;
+            outcomes.push(Outcome { tests, ..outcome });
         }
     }
     outcomes
@@ -136,9 +140,10 @@ pub(super) async fn tests_of<'a>(
     Ok(chosen)
 }
 
-/// All programs run, even if one fails.
-async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[TestProgram]) -> Result<()> {
+/// All programs run, even if one fails. Returns the number of tests.
+async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[TestProgram]) -> Result<usize> {
     let chosen = tests_of(group, programs).await?;
+    let count = chosen.iter().map(|(_, tests)| tests.len()).sum();
 
     // Some unit tests mostly wait, so a second program keeps the cores busy.
     let at_once = if group.is_unit() { 2 } else { 1 };
@@ -148,7 +153,7 @@ async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[Te
     let failures: Vec<_> =
         results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
+    Ok(count)
 }
 
 async fn run_program(
