@@ -33,8 +33,8 @@ impl Import<'_> {
         let statements: Vec<_> =
             triggers.iter().map(|name| format!("ALTER EVENT TRIGGER {name} DISABLE")).collect();
         Ok(Some(format!(
-            "The import reads tables through temporary views, and an event trigger then writes {}. Disable that trigger on the \
-             source for the time of the import: {}.",
+            "The import reads tables through temporary objects, and an event trigger then writes {}. Its owner must disable it \
+             on the source until the import is done: {}.",
             written.join(", "),
             statements.join(", or ")
         )))

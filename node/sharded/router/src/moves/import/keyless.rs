@@ -43,7 +43,7 @@ fn differences(tables: &[Unfollowed], accepted: &Accepted) -> Vec<Difference> {
 fn of_all(keyless: &[&Unfollowed], blocking: bool) -> Difference {
     let message = format!(
         "Tables without a key are copied after finish, while the writers are stopped. The source has {}, with {} in all: {}. \
-         This name accepts all of them.",
+         This name accepts all of them, so that their own names are not needed.",
         keyless.len(),
         size(keyless.iter().map(|table| table.bytes).sum()),
         name_some(keyless.iter().map(|table| table.path.clone()).collect())
