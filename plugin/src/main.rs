@@ -41,7 +41,7 @@ async fn run(Args { kubectl, dialog, command }: Args) -> Result<ExitCode> {
         Command::Restart(name) => requests::restart(&find(&name).await?, &dialog).await?,
         Command::Promote { pod, accept_loss } => promote::run(&kubectl, &dialog, &pod, accept_loss).await?,
         Command::ReplaceVolume { pod, accept_loss } => {
-            volume::replace(&kubectl, &dialog, &pod, accept_loss).await?
+            volume::replace(&kubectl, &dialog, &pod, accept_loss).await?;
         }
         Command::Report(options) => report::write(&find(&options.name).await?, &options).await?,
     }

@@ -39,9 +39,9 @@ pub(super) fn needed(spec: &ClusterView<'_>, seen: &Observed) -> Desired {
 /// The fourth of four members votes while any of them is too old. Nothing changes while that is not known.
 fn fourth_must_vote(view: &ClusterView<'_>, seen: &Observed, voters: u16) -> bool {
     let founders = view.operation_of(OperationKind::Found).map_or(0, |(_, found)| found.members.len());
-    let votes = voters > 3 || founders > 3;
+    let has_vote = voters > 3 || founders > 3;
 
-    seen.levels.values().any(|level| *level < THREE_OF_FOUR_LEVEL) || (votes && seen.levels.len() < 4)
+    seen.levels.values().any(|level| *level < THREE_OF_FOUR_LEVEL) || (has_vote && seen.levels.len() < 4)
 }
 
 /// The command for the leader, if its number of members or its zones are outdated.

@@ -51,7 +51,7 @@ pub(super) struct Step {
 #[derive(Clone, Copy)]
 pub(super) enum Role {
     Idle,
-    /// With the first of its two keys.
+    /// A tenant's transaction, with the first of its two keys.
     Tenant(usize),
     Migration,
 }

@@ -34,7 +34,7 @@ pub(crate) struct Index {
 pub(crate) struct Invalidated(u32);
 
 impl Indexes<'_> {
-    /// In the order of their OIDs.
+    /// Returns the table's indexes in the order of their OIDs.
     pub(crate) async fn of_table(self, table: u32) -> Result<Vec<Index>, QueryError> {
         let sql = format!(
             "SELECT oid, relname, oid::regclass, indisvalid FROM pg_index JOIN pg_class ON oid = indexrelid \

@@ -30,7 +30,8 @@ fn sentences<'a>(message: &'a str, start: &str) -> Vec<&'a str> {
 }
 
 fn message<'a>(differences: &'a [Difference], name: &str) -> &'a str {
-    &differences.iter().find(|difference| difference.name == name).expect(name).message
+    let found = differences.iter().find(|difference| difference.name == name);
+    &found.unwrap_or_else(|| panic!("{name} is not in {differences:?}")).message
 }
 
 #[tokio::test(flavor = "multi_thread")]
