@@ -52,17 +52,6 @@ pub(crate) fn size_never_shrinks() -> Rule {
     .message("storage.size may not shrink: only the current value or a larger one is allowed (1GB is less than 1Gi)")
 }
 
-/// Rule of the whole resource. A class that does not exist can be corrected, because there are no volumes yet.
-pub(crate) fn storage_class_stays() -> Rule {
-    Rule::new(
-        "(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '') == \
-         (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '') || \
-         (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && \
-         oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.reason == 'StorageClassNotFound'))",
-    )
-    .message("storage.storageClassName is immutable")
-}
-
 /// Rule of the spec.
 pub(crate) fn sleep_waits_for_pause() -> Rule {
     Rule::new("!self.paused || self.hibernated == oldSelf.hibernated")
@@ -170,7 +159,8 @@ pub struct StorageSpec {
     /// Can be increased if the StorageClass allows expansion, never decreased.
     #[serde(default = "default_size")]
     pub size: Bytes,
-    /// StorageClass of the volumes. Default: the cluster's default class. Immutable once there are volumes.
+    /// StorageClass of the volumes. Default: the cluster's default class. A change applies to new claims:
+    /// `kubectl quartet replace-volume` moves a member to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

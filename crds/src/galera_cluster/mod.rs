@@ -43,7 +43,6 @@ pub use status::{
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
     validation = common::size_never_shrinks(),
-    validation = common::storage_class_stays(),
 )]
 #[cfg_attr(test, kube(cel))]
 #[serde(rename_all = "camelCase")]

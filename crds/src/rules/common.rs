@@ -31,15 +31,13 @@ fn a_volume_grows_but_never_shrinks() {
 }
 
 #[test]
-fn the_storage_class_never_changes() {
+fn the_storage_class_can_change() {
     let class = |class: &str| json!({"storage": {"storageClassName": class}});
     for kind in KINDS {
-        kind.accepts_update(&class("fast"), &class("fast"));
-        kind.accepts_update(&json!({}), &json!({}));
         for (new, old) in
             [(class("fast"), class("slow")), (class("fast"), json!({})), (json!({}), class("fast"))]
         {
-            kind.refuses_update(&new, &old, "storage.storageClassName is immutable");
+            kind.accepts_update(&new, &old);
         }
     }
 }

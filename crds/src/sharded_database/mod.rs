@@ -43,7 +43,6 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
     validation = common::size_never_shrinks(),
-    validation = common::storage_class_stays(),
 )]
 #[cfg_attr(test, kube(cel))]
 #[serde(rename_all = "camelCase")]
@@ -282,7 +281,7 @@ pub struct RouterStorage {
     /// At least `64Mi`. Volumes never shrink. Default: the first `storage.size`, but between `1Gi` and `10Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
-    /// Default: that of `storage`. Cannot be changed once there are volumes.
+    /// Default: that of `storage`. A change applies to new claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
