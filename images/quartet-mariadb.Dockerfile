@@ -13,6 +13,7 @@ RUN groupadd -r -g 999 mysql && useradd -r -u 999 -g 999 -M -d /nonexistent -s /
       printf 'Package: *\nPin: release l=Debian-Security\nPin-Priority: -1\n' > /etc/apt/preferences.d/released; \
     fi \
  && apt-get update \
+ && DEBIAN_FRONTEND=noninteractive apt-get upgrade -y \
  && { apt-cache policy mariadb-server-core | grep -F "Candidate: 1:$VERSION." \
       || { echo "This Debian has no MariaDB $VERSION: set BASE." >&2; exit 1; }; } \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \

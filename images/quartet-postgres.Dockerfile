@@ -11,6 +11,7 @@ RUN groupadd -r -g 999 postgres && useradd -r -u 999 -g 999 -M -d /nonexistent -
  && mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
  && export DEBIAN_FRONTEND=noninteractive \
  && apt-get update \
+ && apt-get upgrade -y \
  && if [ "$VERSION" = 18 ]; then \
       apt-get install -y --no-install-recommends postgresql-common ca-certificates \
       && echo "deb [signed-by=/usr/share/postgresql-common/pgdg/apt.postgresql.org.gpg] https://apt.postgresql.org/pub/repos/apt" \

@@ -16,6 +16,9 @@ image:
   registry: ""
   # -- Tag of all images, as `release/tag` prints it. Default: the chart's appVersion.
   tag: ""
+  # -- Tag of the images of PostgreSQL, MariaDB and HAProxy in place of image.tag, as `release/servers` prints it: TAG-servers-TIME.
+  # It is ignored if TAG is not image.tag, so an upgrade of Quartet also upgrades the servers.
+  serverTag: ""
   operator:
     # -- Image of the operator.
     repository: quartet-operator
@@ -29,33 +32,33 @@ image:
   mariadb:
     # -- Default image of MariaDB 10.11 in a GaleraCluster. spec.image sets another one.
     repository: quartet-mariadb
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   mariadb118:
     # -- Default image of MariaDB 11.8. Default: quartet-mariadb-11.8, next to image.mariadb.
     repository: ""
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   haproxy:
     # -- Default image of HAProxy in a GaleraCluster. spec.proxy.image sets another one.
     repository: quartet-haproxy
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   postgres:
     # -- Default image of PostgreSQL 15 in a ShardedDatabase. spec.image sets another one.
     # With another name than quartet-postgres, or a tag that the operator does not have, it is the default for all versions.
     repository: quartet-postgres
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   postgres17:
     # -- Default image of PostgreSQL 17. Default: quartet-postgres-17, next to image.postgres.
     repository: ""
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   postgres18:
     # -- Default image of PostgreSQL 18. Default: quartet-postgres-18, next to image.postgres.
     repository: ""
-    # -- Tag of the image. Default: image.tag.
+    # -- Tag of the image. Default: image.serverTag, or image.tag.
     tag: ""
   # -- Pull policy of all images: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent

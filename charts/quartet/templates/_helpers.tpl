@@ -66,10 +66,28 @@ port, or is localhost.
 {{- end -}}
 
 {{/*
+image.serverTag, if these servers were built for the tag that is being installed. A value that is left from an earlier version must
+not keep the servers on its images.
+*/}}
+{{- define "quartet.serverTag" -}}
+{{- $serverTag := .Values.image.serverTag | default "" -}}
+{{- if eq (regexReplaceAll "-servers-[0-9]+$" $serverTag "") (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- $serverTag -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Image reference of a server: (list . .Values.image.haproxy). */}}
+{{- define "quartet.serverImage" -}}
+{{- $root := index . 0 -}}{{- $image := index . 1 -}}
+{{- $tag := $image.tag | default (include "quartet.serverTag" $root) -}}
+{{- include "quartet.image" (list $root (dict "repository" $image.repository "tag" $tag)) -}}
+{{- end -}}
+
+{{/*
 The image of a newer version of a server: (list . "postgres" "17"). A PostgreSQL image that is not of this release may contain all
 versions, and has no images next to it.
 */}}
-{{- define "quartet.serverImage" -}}
+{{- define "quartet.newerServerImage" -}}
 {{- $root := index . 0 -}}{{- $server := index . 1 -}}{{- $version := index . 2 -}}
 {{- $images := $root.Values.image -}}
 {{- $oldest := get $images $server -}}
@@ -79,9 +97,9 @@ versions, and has no images next to it.
 {{- $hasTag := has ($oldest.tag | default "") (list "" (coalesce $images.operator.tag $images.tag $root.Chart.AppVersion)) -}}
 {{- if or $own.repository $own.tag (and $hasName $hasTag) (ne $server "postgres") -}}
 {{- $repository := $own.repository | default (printf "%s-%s" (ternary $oldest.repository $name $hasName) $version) -}}
-{{- include "quartet.image" (list $root (dict "repository" $repository "tag" ($own.tag | default (ternary $oldest.tag "" $hasTag)))) -}}
+{{- include "quartet.serverImage" (list $root (dict "repository" $repository "tag" ($own.tag | default (ternary $oldest.tag "" $hasTag)))) -}}
 {{- else -}}
-{{- include "quartet.image" (list $root $oldest) -}}
+{{- include "quartet.serverImage" (list $root $oldest) -}}
 {{- end -}}
 {{- end -}}
 

@@ -76,17 +76,17 @@ spec:
             - name: QUARTET_NODE_IMAGE
               value: {{ include "quartet.image" (list . .Values.image.node) | quote }}
             - name: QUARTET_MARIADB_IMAGE
-              value: {{ include "quartet.image" (list . .Values.image.mariadb) | quote }}
+              value: {{ include "quartet.serverImage" (list . .Values.image.mariadb) | quote }}
             - name: QUARTET_HAPROXY_IMAGE
-              value: {{ include "quartet.image" (list . .Values.image.haproxy) | quote }}
+              value: {{ include "quartet.serverImage" (list . .Values.image.haproxy) | quote }}
             - name: QUARTET_POSTGRES_IMAGE
-              value: {{ include "quartet.image" (list . .Values.image.postgres) | quote }}
+              value: {{ include "quartet.serverImage" (list . .Values.image.postgres) | quote }}
             - name: QUARTET_MARIADB_11_8_IMAGE
-              value: {{ include "quartet.serverImage" (list . "mariadb" "11.8") | quote }}
+              value: {{ include "quartet.newerServerImage" (list . "mariadb" "11.8") | quote }}
             - name: QUARTET_POSTGRES_17_IMAGE
-              value: {{ include "quartet.serverImage" (list . "postgres" "17") | quote }}
+              value: {{ include "quartet.newerServerImage" (list . "postgres" "17") | quote }}
             - name: QUARTET_POSTGRES_18_IMAGE
-              value: {{ include "quartet.serverImage" (list . "postgres" "18") | quote }}
+              value: {{ include "quartet.newerServerImage" (list . "postgres" "18") | quote }}
             - name: QUARTET_IMAGE_PULL_POLICY
               value: {{ .Values.image.pullPolicy }}
             - name: QUARTET_USER_IDS
