@@ -4,6 +4,8 @@ kind: GaleraCluster
 metadata:
   name: shop
 spec:
+  # Applying this to an existing cluster of 10.11 upgrades its data, and it cannot go back. To keep 10.11, remove the line first.
+  version: "11.8"
   replicas: 3
   storage:
     size: 50Gi
