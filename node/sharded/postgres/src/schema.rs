@@ -1,7 +1,7 @@
 //! Creates databases and users from the settings. The primary applies them at its start and after each change.
 
 mod defaults;
-mod extensions;
+pub(crate) mod extensions;
 
 use std::time::Duration;
 
