@@ -4,6 +4,7 @@
 //! routers are the members of the topology's Raft group, which decides which instance is the primary of a shard.
 
 pub mod call;
+mod hibernation;
 pub mod import;
 pub mod instances;
 pub mod moves;

@@ -11,8 +11,8 @@ use quartet_client::{moves::RECORD_FILE, preview::MoveOptions};
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
-    Call, Observed, Plan, Shard, instances, moves, recorded, routers, secrets, settings, survey, switchover,
-    validate::Valid,
+    Call, Observed, Plan, Shard, hibernation, instances, moves, recorded, routers, secrets, settings, survey,
+    switchover, validate::Valid,
 };
 use crate::{
     children::{
@@ -322,6 +322,9 @@ fn children(
             volumes::retained(members, view.recorded.cluster.is_some(), view.recorded.created_at.as_ref());
         let template = instances::template(valid, &set, number);
         template.apply(plan, members, pods_wanted(valid, shard), &kept);
+        if valid.spec.common.hibernated {
+            hibernation::wait_for_replica(plan, shard, inputs.now);
+        }
         plan.apply.extend(restore_labels(&set, members));
         plan.apply
             .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));

@@ -1,9 +1,12 @@
 //! Changes of the pod template, of the number of replicas, and of the routers' volumes.
 
-use quartet_client::moves::Report;
+use quartet_client::{database::InstanceState, moves::Report};
 use serde_json::json;
 
-use super::{Observed, Reason, ShardedDatabase, planned, pod, running, set, shard, store};
+use super::{
+    Kind, Observed, Reason, ShardedDatabase, ShardedDatabases, inputs, planned, pod, running, set, shard,
+    store,
+};
 use crate::{names, sharded_database::routers::storage_of};
 
 fn deleted(store: &ShardedDatabase, seen: &Observed) -> Vec<String> {
@@ -81,4 +84,27 @@ fn new_routers_get_a_size_that_the_instances_have_and_existing_ones_keep_theirs(
         let spec = store(&json!({"storage": {"size": size}, "router": {"storage": {"size": own}}})).spec;
         assert_eq!([&new, &existing].map(|members| storage_of(&spec, members).size.to_string()), expected);
     }
+}
+
+#[test]
+fn a_hibernation_stops_the_primary_when_its_replica_streams_or_cannot_be_promoted() {
+    let (mut store, mut seen) = running();
+    store.spec.common.hibernated = true;
+    seen.shards[0].members.stateful_set.as_mut().unwrap().metadata.name = Some("store-shard-0".into());
+    let valid = ShardedDatabases::validate(&store, &seen, &inputs(100)).unwrap();
+    let planned_set = |seen: &Observed, second| {
+        let mut plan = ShardedDatabases::plan(&store, &valid, seen, &inputs(second));
+        plan.stateful_set("store-shard-0").unwrap().clone()
+    };
+    let replicas = |seen: &Observed, second| planned_set(seen, second).spec.unwrap().replicas.unwrap();
+    assert_eq!(replicas(&seen, 100), 1);
+
+    seen.shards[0].reports.get_mut(&1).unwrap().timeline = 2;
+    assert_eq!(replicas(&seen, 100), 2, "the replica has streamed from an earlier primary");
+
+    let replica = seen.shards[0].reports.get_mut(&0).unwrap();
+    (replica.timeline, replica.state) = (2, InstanceState::CatchingUp);
+    let annotations = planned_set(&seen, 100).metadata.annotations;
+    seen.shards[0].members.stateful_set.as_mut().unwrap().metadata.annotations = annotations;
+    assert_eq!([100, 189, 190].map(|second| replicas(&seen, second)), [2, 2, 1]);
 }
