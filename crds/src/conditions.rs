@@ -36,6 +36,7 @@ words! {
         Ready: "The current spec is in effect, and every member reports that it is healthy.",
         BackedUp: "With `backup`: the last backup succeeded and is not too old. Ready does not depend on it.",
         QuorumAtRisk: "Members share a node or a zone, so that its loss would cost the quorum. Absent otherwise. Ready does not depend on it.",
+        OldStorageClass: "Members have volumes of another StorageClass than the spec names. Absent otherwise. Ready does not depend on it.",
         LeaderElected: "Every Raft group has a leader. Not in GaleraCluster.",
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
         FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
@@ -67,7 +68,8 @@ words! {
         StorageClassNotFound: "The StorageClass does not exist, or none is set and the cluster has no default."
             => "Set `storage.storageClassName` to a class that `kubectl get storageclass` lists.",
         StorageNotExpandable: "`storage.size` was increased, but the StorageClass does not allow expansion."
-            => "Set the old size again, or set `allowVolumeExpansion` on the StorageClass if its driver supports it.",
+            => "Set the old size again, or set `allowVolumeExpansion` on the StorageClass if its driver supports it. \
+                Otherwise, [move to another class](operations.md#move-to-another-storageclass).",
         ResourcesImpossible: "A resource request is zero or higher than its limit."
             => "Correct the field that the message names.",
         ImageInvalid: "`image` is not a valid image reference, or its MariaDB cannot load Quartet's library."
@@ -117,6 +119,8 @@ words! {
             => "If this lasts, check the log of the pod that the message names, and that its image supports `tls` and `auth`.",
         ResizingVolumes: "The volumes are being expanded."
             => "If this lasts, run `kubectl describe pvc`.",
+        VolumesNotReplaced: "`storage.storageClassName` applies only to new claims."
+            => "[Replace the volumes](operations.md#move-to-another-storageclass) that the message names.",
         Settled: "No changes are in progress.",
         AllLeadersElected: "Every Raft group has a leader.",
         LeaderMissing: "A Raft group has no leader. An election takes seconds."

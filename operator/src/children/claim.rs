@@ -19,7 +19,7 @@ use super::{Parent, Set};
 use crate::{
     kube::apply::belongs_to_earlier_resource,
     members::{
-        Members,
+        Members, class,
         volumes::{is_below, is_pending, requested},
     },
     names,
@@ -39,7 +39,7 @@ pub fn claims(
     let changed = |(ordinal, live): (&u16, &PersistentVolumeClaim)| {
         let uid = live.metadata.uid.clone().unwrap_or_default();
         let policy = if kept.contains(ordinal) { DeletionPolicy::Retain } else { policy };
-        claim(set, storage, policy, live).map(|claim| Child::existing(claim, uid))
+        claim(set, storage, policy, members, live).map(|claim| Child::existing(claim, uid))
     };
     members.claims.iter().filter_map(changed).collect()
 }
@@ -62,6 +62,7 @@ fn claim(
     set: &Set,
     storage: &StorageSpec,
     policy: DeletionPolicy,
+    members: &Members,
     live: &PersistentVolumeClaim,
 ) -> Option<PersistentVolumeClaim> {
     if live.metadata.deletion_timestamp.is_some() || belongs_to_earlier_resource(&live.metadata, &set.parent)
@@ -72,8 +73,10 @@ fn claim(
     let wanted = storage.size.as_str();
     // Kubernetes lowers a request only to a size above that of the volume.
     let changes = quantity::compare(wanted, present) == Some(Ordering::Greater) || is_below(live, wanted);
+    let is_fixed =
+        class::is_other(live, storage.storage_class_name.as_deref()) && !class::can_expand(members, live);
     // Never omitted: a field that was applied once and is then omitted would be removed.
-    let size = if changes && !is_pending(live) { wanted } else { present };
+    let size = if changes && !is_fixed && !is_pending(live) { wanted } else { present };
     Some(PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: live.metadata.name.clone(),
@@ -99,8 +102,8 @@ fn owners(parent: &Parent, policy: DeletionPolicy) -> Option<Vec<OwnerReference>
     }
 }
 
-/// The claim template is immutable. In a live StatefulSet, size and owner stay as they are, and the claims themselves
-/// are changed. Kubernetes copies the owner reference to each new claim, so that no claim outlives a resource that is
+/// The claim template is immutable. In a live StatefulSet, size, class and owner stay as they are, and the claims
+/// themselves are changed. Kubernetes copies the owner reference to each new claim, so that no claim outlives a resource that is
 /// deleted before the operator has seen the claim. If the policy has changed to Retain, a new claim keeps the reference
 /// until the next reconciliation. Until then only an empty volume can be lost.
 pub(super) fn template(

@@ -1,5 +1,7 @@
 //! StatefulSets of members, with their claims.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::{
     apps::v1::{
         StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec,
@@ -11,7 +13,7 @@ use quartet_crds::common::{DeletionPolicy, StorageSpec};
 
 use super::{Set, claim};
 use crate::{
-    members::{Members, resize, volumes},
+    members::{Members, class, resize, volumes},
     names,
     plan::{Child, Plan},
 };
@@ -28,10 +30,15 @@ impl Template<'_> {
     /// Pods start in parallel, and are restarted only when the operator deletes them. Volumes outlive the StatefulSet.
     pub fn stateful_set(&self, replicas: u16, live: Option<&StatefulSet>) -> StatefulSet {
         let retain = || Some("Retain".to_owned());
-        let live_claim = live.and_then(|set| set.spec.as_ref()?.volume_claim_templates.as_ref()?.first());
+        let live_claim = live.and_then(volumes::template);
+
         let mut metadata = self.set.parent.metadata(self.set.name.clone());
-        metadata.annotations =
-            Some([(resize::SIZE.to_owned(), self.storage.size.as_str().to_owned())].into());
+        let annotations = metadata.annotations.insert(BTreeMap::new());
+        annotations.insert(resize::SIZE.to_owned(), self.storage.size.as_str().to_owned());
+        if let Some(name) = &self.storage.storage_class_name {
+            annotations.insert(class::CLASS.to_owned(), name.clone());
+        }
+
         StatefulSet {
             metadata,
             spec: Some(StatefulSetSpec {

@@ -3,6 +3,7 @@
 //! `observe` reads them, and plans use the other functions. Nothing here depends on what the members do.
 
 pub mod call;
+pub(crate) mod class;
 pub mod connections;
 pub mod hibernate;
 pub mod observe;

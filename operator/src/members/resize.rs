@@ -1,5 +1,5 @@
-//! Gives new members the size of the spec. Neither a claim template nor a pending claim can be changed, so both are
-//! replaced.
+//! Gives new members the size and the class of the spec. Neither a claim template nor a pending claim can be changed, so
+//! both are replaced.
 
 use std::cmp::Ordering;
 
@@ -9,8 +9,8 @@ use kube::ResourceExt;
 use quartet_crds::{conditions::Reason, quantity};
 
 use super::{
-    Members,
-    volumes::{is_bound, is_pending, requested},
+    Members, class,
+    volumes::{self, is_bound, is_pending, requested},
 };
 use crate::{
     children::Parent,
@@ -28,7 +28,8 @@ pub(super) fn wanted(set: &StatefulSet) -> Option<&str> {
     set.annotations().get(SIZE).map(String::as_str)
 }
 
-/// Deletes the StatefulSet without its pods if its claim template is outdated, and then pending claims of another size.
+/// Deletes the StatefulSet without its pods if its claim template is outdated, and then pending claims of another size or
+/// class.
 pub(crate) fn complete<Call>(
     plan: &mut Plan<Call>,
     parent: &Parent,
@@ -38,14 +39,18 @@ pub(crate) fn complete<Call>(
     // These steps count the pods of the live StatefulSet.
     let is_busy = plan.has_steps() || matches!(plan.reason, Reason::Hibernating | Reason::Shrinking);
     let live = members.stateful_set.as_ref()?;
-    let template = live.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?;
+    let template = volumes::template(live)?;
     let planned = plan.stateful_set(&live.name_any())?;
     let size = wanted(planned)?.to_owned();
+    let wanted_class = class::wanted(planned).map(str::to_owned);
     let differs = |claim: &PersistentVolumeClaim| {
         requested(claim).and_then(|own| quantity::compare(own, &size)).is_some_and(Ordering::is_ne)
+            || class::is_other(claim, wanted_class.as_deref())
     };
+
+    let is_outdated = differs(template) || class::changes(members, wanted_class.as_deref());
     // The garbage collector would delete new claims that name an earlier resource as their owner.
-    if differs(template) || belongs_to_earlier_resource(&template.metadata, parent) {
+    if is_outdated || belongs_to_earlier_resource(&template.metadata, parent) {
         let unclaimed = (members.live_replicas()?..u16::MAX).find(|it| !members.claims.contains_key(it))?;
         let replicas = &mut planned.spec.as_mut()?.replicas;
         *replicas = (*replicas).min(Some(unclaimed.into()));
@@ -55,6 +60,7 @@ pub(crate) fn complete<Call>(
         plan.mark_rolling_out();
         return Some(());
     }
+
     let stuck = members.claims.values().filter(|claim| differs(claim) && never_had_data(claim, now));
     plan.delete.extend(
         stuck.filter_map(|it| {

@@ -3,12 +3,12 @@
 use std::cmp::Ordering;
 
 use k8s_openapi::{
-    api::core::v1::PersistentVolumeClaim,
+    api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim},
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time},
 };
 use quartet_crds::{conditions::Reason, quantity};
 
-use super::Members;
+use super::{Members, class};
 use crate::{
     children::{Parent, Set, claim},
     kube::apply,
@@ -52,6 +52,11 @@ pub fn taken(set: &Set, members: &Members) -> Vec<(ObjectKind, String)> {
     members.taken.iter().map(name).collect()
 }
 
+/// What the StatefulSet makes new claims from.
+pub(crate) fn template(set: &StatefulSet) -> Option<&PersistentVolumeClaim> {
+    set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()
+}
+
 /// The size that the claim requests.
 pub fn requested(claim: &PersistentVolumeClaim) -> Option<&str> {
     let resources = claim.spec.as_ref()?.resources.as_ref()?;
@@ -91,11 +96,14 @@ pub fn resizing<Call>(members: &Members, replicas: u16) -> Option<Plan<Call>> {
 }
 
 /// Members whose volumes are smaller than requested. Kubernetes keeps a request that the spec has taken back.
+/// Volumes of another class do not count, because they are to be replaced.
 fn growing(members: &Members, replicas: u16) -> Vec<u16> {
     let wanted = members.stateful_set.as_ref().and_then(super::resize::wanted);
+    let wanted_class = members.stateful_set.as_ref().and_then(class::wanted);
     let grows = |claim: &PersistentVolumeClaim| {
         requested(claim).is_some_and(|size| is_below(claim, size))
             && wanted.is_none_or(|size| is_below(claim, size))
+            && !class::is_other(claim, wanted_class)
     };
     members.claims.range(..replicas).filter(|(_, claim)| grows(claim)).map(|(ordinal, _)| *ordinal).collect()
 }

@@ -16,7 +16,7 @@ use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
 use serde_json::{Value, json};
 
 pub use self::prepare::prepare;
-use super::{Fault, Inputs, Kind, Outcome, Verdict, backups, common, guard, spread, status_of};
+use super::{Fault, Inputs, Kind, Outcome, Verdict, backups, common, guard, members_of, spread, status_of};
 use crate::{
     backup::{self, Decision},
     children::Parent,
@@ -27,6 +27,7 @@ use crate::{
         apply::{self, Applied},
         status, store,
     },
+    members::class,
     names,
     plan::{Grounds, ObjectKind, Plan},
     progress,
@@ -266,6 +267,7 @@ async fn report<K: Kind>(
     }
     stalled::report(&mut next, situation.inputs.now);
     problem::report(&mut next);
+    class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
     let quorums = K::quorums(&situation.obj, &situation.seen);
     Box::pin(spread::report(ctx, &quorums, &mut next, situation.inputs.now)).await;
     let Parent { namespace, name, .. } = &situation.parent;

@@ -73,7 +73,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     let (resources, image) = (&spec.resources, spec.image.as_deref());
     let (storage, replicas) = (routers::storage_of(spec, &seen.routers.members), spec.router.replicas);
     let mut all = faults::of_members(obj, &storage, replicas, resources, image, &seen.routers.members);
-    of_router_storage(spec, seen, &mut all);
+    of_router_storage(spec, &mut all);
     all.extend(survey::too_few_replicas(obj, seen));
     for shard in &seen.shards {
         all.extend(faults::of_storage(&spec.storage, spec.replicas_per_shard + 1, &shard.members));
@@ -105,20 +105,13 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
 }
 
 /// `found`: the faults of the routers. Those of `spec.router.storage` get its path.
-fn of_router_storage(spec: &ShardedDatabaseSpec, seen: &Observed, found: &mut Vec<Fault>) {
+fn of_router_storage(spec: &ShardedDatabaseSpec, found: &mut Vec<Fault>) {
     let Some(own) = &spec.router.storage else { return };
     for fault in found.iter_mut() {
         fault.field = fault.field.replace("spec.storage.", "spec.router.storage.");
     }
     if own.size.as_ref().is_some_and(|size| size.bytes() < Some(64 << 20)) {
         found.push(fault("spec.router.storage.size", Reason::SpecInvalid, "must be at least 64Mi"));
-    }
-    let mut claims = seen.routers.members.claims.values();
-    if let Some(class) = claims.find_map(|claim| claim.spec.as_ref()?.storage_class_name.as_ref())
-        && own.storage_class_name.as_ref().is_some_and(|wanted| wanted != class)
-    {
-        let message = format!("must be \"{class}\", the class of the routers' volumes");
-        found.push(fault("spec.router.storage.storageClassName", Reason::SpecInvalid, message));
     }
 }
 

@@ -14,7 +14,7 @@ use quartet_crds::{
 use super::grammar;
 use crate::{
     members::{
-        Members,
+        Members, class,
         volumes::{is_pending, requested},
     },
     names,
@@ -82,7 +82,7 @@ pub fn of_storage(storage: &StorageSpec, replicas: i32, members: &Members) -> Ve
     let all_claimed = (0..replicas).all(|k| u16::try_from(k).is_ok_and(|k| members.claims.contains_key(&k)));
     match &storage.storage_class_name {
         // Existing volumes do not need their StorageClass.
-        _ if all_claimed => {}
+        _ if all_claimed && !class::changes(members, storage.storage_class_name.as_deref()) => {}
         Some(name) if members.class(name).is_none() => faults.push(fault(
             "spec.storage.storageClassName",
             Reason::StorageClassNotFound,
@@ -99,23 +99,21 @@ pub fn of_storage(storage: &StorageSpec, replicas: i32, members: &Members) -> Ve
     faults
 }
 
-/// The claim has to grow, but its StorageClass does not allow it.
+/// The claim has to grow, but its StorageClass does not allow it. A claim of another class need not: it is to be replaced.
 fn of_growth(storage: &StorageSpec, members: &Members, claim: &PersistentVolumeClaim) -> Option<Fault> {
     let size = requested(claim).filter(|_| !is_pending(claim))?;
-    if quantity::compare(storage.size.as_str(), size) != Some(Ordering::Greater) {
+    let grows = quantity::compare(storage.size.as_str(), size) == Some(Ordering::Greater)
+        && !class::is_other(claim, storage.storage_class_name.as_deref());
+    if !grows || class::can_expand(members, claim) {
         return None;
     }
-    let class = claim.spec.as_ref()?.storage_class_name.as_deref().unwrap_or_default();
-    let expands = members.class(class).and_then(|class| class.allow_volume_expansion).unwrap_or(false);
-    (!expands).then(|| {
-        fault(
-            "spec.storage.size",
-            Reason::StorageNotExpandable,
-            format!(
-                "the volumes have {size}, and StorageClass \"{class}\" does not allow expansion; set it back to {size}"
-            ),
-        )
-    })
+
+    let message = format!(
+        "the volumes have {size}, and StorageClass \"{}\" does not allow expansion; set it back to {size}, or name \
+         another class in storageClassName and replace the volumes",
+        class::of(claim).unwrap_or_default()
+    );
+    Some(fault("spec.storage.size", Reason::StorageNotExpandable, message))
 }
 
 /// `field`: path of the resources, for example `spec.resources`.

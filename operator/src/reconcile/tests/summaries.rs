@@ -1,4 +1,5 @@
-//! The parts of a status that are made in the same way for all kinds: the problem, and members that share a place.
+//! The parts of a status that are made in the same way for all kinds: the problem, members that share a place, and
+//! those on another StorageClass.
 
 use serde_json::{Value, json};
 
@@ -7,8 +8,8 @@ use super::{
     namespace::{CORE, Namespace},
 };
 use crate::{
-    galera_cluster::GaleraClusters, sharded_database::ShardedDatabases, storage_cluster::StorageClusters,
-    sync_cluster::SyncClusters,
+    fixture::storage_class, galera_cluster::GaleraClusters, sharded_database::ShardedDatabases,
+    storage_cluster::StorageClusters, sync_cluster::SyncClusters,
 };
 
 fn problem(namespace: &Namespace) -> Value {
@@ -101,5 +102,31 @@ async fn only_a_place_with_too_many_voters_or_a_whole_shard_counts() {
         namespace.settle().await;
         let condition = place(namespace, set, hosts).await;
         assert_eq!(!condition.is_empty(), is_at_risk, "{set} on {hosts}: {condition}");
+    }
+}
+
+#[tokio::test]
+async fn members_on_another_class_are_named_without_changing_ready() {
+    for namespace in Namespace::of_each_kind(&json!({})).await {
+        let classes = [storage_class("standard", true, true), storage_class("fast", false, false)];
+        namespace
+            .api
+            .put("/apis/storage.k8s.io/v1/storageclasses", json!({"metadata": {}, "items": classes}));
+        namespace.settle().await;
+        assert_eq!(namespace.condition("OldStorageClass"), "");
+        let before = ["Ready", "Degraded"].map(|name| namespace.condition(name));
+
+        namespace.change(&json!({"spec": {"storage": {"storageClassName": "fast"}}}));
+        namespace.settle().await;
+        assert_eq!(["Ready", "Degraded"].map(|name| namespace.condition(name)), before);
+
+        for path in namespace.api.paths("/persistentvolumeclaims/") {
+            let (_, pod) = path.split_once("/data-").unwrap();
+            assert!(namespace.condition("OldStorageClass").contains(pod), "{pod}");
+            namespace.api.edit(&path, |claim| claim["spec"]["storageClassName"] = json!("fast"));
+            namespace.settle().await;
+            assert!(!namespace.condition("OldStorageClass").contains(pod), "{pod}");
+        }
+        assert_eq!(namespace.condition("OldStorageClass"), "");
     }
 }

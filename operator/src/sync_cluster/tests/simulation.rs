@@ -213,9 +213,10 @@ fn a_cluster_that_is_not_ready_for_long_is_reconciled_less_often() {
 
 #[test]
 fn members_are_repaired_while_the_storage_class_is_missing() {
-    let mut cluster = cluster().three_members();
-    let classes = std::mem::take(&mut cluster.classes);
+    let mut cluster = cluster();
     cluster.resource.spec.storage.storage_class_name = Some("standard".to_owned());
+    let mut cluster = cluster.three_members();
+    let classes = std::mem::take(&mut cluster.classes);
     assert_eq!(cluster.condition(Type::Accepted).0, "True", "all volumes exist");
     cluster.change(|spec| spec.replicas = 5);
     assert_eq!(cluster.condition(Type::Accepted), ("False".to_owned(), "StorageClassNotFound".to_owned()));

@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::Cases;
 
-pub(super) const IMMUTABLE_CLASS: &str = "storage.storageClassName is immutable";
 const NO_DURATION: &str = "must be a duration";
 
 /// The cases of every kind.
@@ -42,7 +41,6 @@ fn common() -> Cases {
         ],
         refused_changes: vec![
             (json!({"storage": {"size": "1000Mi"}}), "storage.size may not shrink"),
-            (json!({"storage": {"storageClassName": "standard"}}), IMMUTABLE_CLASS),
             (json!({"securityContext": {"runAsUser": 5000}}), "securityContext is immutable"),
             (
                 json!({"restore": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}}}),
@@ -54,6 +52,7 @@ fn common() -> Cases {
             json!({"storage": {"size": "1024Mi"}}),
             json!({"storage": {"size": "1.5GiB"}}),
             json!({"storage": {"size": "2Gi"}}),
+            json!({"storage": {"storageClassName": "fast"}}),
             json!({"hibernated": true, "paused": false}),
         ],
         ..Cases::default()

@@ -31,8 +31,6 @@ const CRDS: [(&str, &str); 4] = [
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const SOON: Duration = Duration::from_mins(2);
 const PLAIN: &str = "plain";
-/// The name of a resource with a StorageClass.
-const CLASSED: &str = "classed";
 
 /// Installs the CRDs with kubectl as in the README, over those that Helm has installed.
 pub(super) async fn kubectl_applies(stage: Stage) -> Result<()> {
@@ -136,14 +134,8 @@ async fn check<K: Kind>(stage: &Stage, cases: Cases) -> Result<()> {
         spec.extend(own.clone());
     }
     Subject::<K>::apply(stage, PLAIN, spec).await?;
-    let spec = json!({"paused": true, "storage": {"size": "1Gi", "storageClassName": "standard"}});
-    Subject::<K>::apply(stage, CLASSED, spec).await?;
     for (change, why) in &cases.refused_changes {
         is_refused(&change.to_string(), why, patch::<K>(stage, PLAIN, change).await)?;
-    }
-    for class in [json!("fast"), json!(null)] {
-        let change = json!({"storage": {"storageClassName": class}});
-        is_refused(&change.to_string(), cases::IMMUTABLE_CLASS, patch::<K>(stage, CLASSED, &change).await)?;
     }
     for change in &cases.accepted_changes {
         let patched = patch::<K>(stage, PLAIN, change).await;
