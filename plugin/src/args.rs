@@ -41,7 +41,7 @@ pub(crate) enum Command {
     ReplaceVolume {
         #[arg(value_parser = pod)]
         pod: String,
-        /// Do not wait until the other members of a StorageCluster have their copies. Files may lose their last one.
+        /// Do not wait until the other members have their copies. Data may lose its last one.
         #[arg(long, env = "QUARTET_ACCEPT_LOSS")]
         accept_loss: bool,
     },
