@@ -4,7 +4,10 @@
 
 use std::fmt;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::Node;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
 
 use super::{Fault, target::Target};
 use crate::cluster::hosts::shell;
@@ -50,6 +53,27 @@ pub async fn isolate_pair(one: &Target, other: &Target) -> Result<[Fault; 2]> {
 /// Isolates a host from the other hosts and this machine. Its own pods can still reach each other.
 pub async fn isolate_host(host: &str) -> Result<Fault> {
     cut(host, &["-i eth0".to_owned(), "-o eth0".to_owned()], format!("host {host} isolated")).await
+}
+
+/// Limits what each pod can send to each other pod. Small packets pass, so that only copies suffer.
+pub async fn slow_between_pods(client: &Client, kib_per_second: u32) -> Result<Vec<Fault>> {
+    let mut ranges = Vec::new();
+    for host in Api::<Node>::all(client.clone()).list(&ListParams::default()).await? {
+        let range = host.spec.as_ref().and_then(|spec| spec.pod_cidr.clone());
+        ranges.push((host.name_any(), range.context("a host has no addresses for pods")?));
+    }
+
+    let sources: Vec<&str> = ranges.iter().map(|(_, range)| range.as_str()).collect();
+    let limit = format!(
+        "-m length --length 1000:65535 -m hashlimit --hashlimit-name quartet --hashlimit-mode srcip,dstip \
+         --hashlimit-above {kib_per_second}kb/s"
+    );
+    let mut faults = Vec::new();
+    for (host, range) in &ranges {
+        let packets = format!("-s {} -d {range} -p tcp {limit}", sources.join(","));
+        faults.push(cut(host, &[packets], format!("pods of host {host} slowed")).await?);
+    }
+    Ok(faults)
 }
 
 /// TCP connections from one pod to ports of another. Faults do not affect other traffic between them.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
@@ -11,11 +12,14 @@ use serde_json::{Value, json};
 
 use super::Scenario;
 use super::backup::{Bucket, steps};
+use super::operator::volume_growth::copy_default_class;
+use super::sync_cluster::held_locks::HeldLocks;
 use crate::faults::{hosts, process};
 use crate::kubectl::Kubectl;
 use crate::paths::Paths;
 use crate::stage::Stage;
 use crate::storage_cluster::Uploaded;
+use crate::subject::is;
 use crate::wait::until;
 use crate::{sharded_database, storage_cluster, sync_cluster};
 
@@ -32,6 +36,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "scaling down waits for a member with the only copies of files, and is cancelled: it keeps its volume";
     "remedies-foreign-volumes" = foreign_volumes, on_kind:
         "starting again, a wrong volume and a wrong number of partitions delete no data; a restored claim is used";
+    "remedies-other-class" = other_class, on_kind:
+        "a volume that cannot grow moves to another StorageClass; three replacements at once lose no lock";
     "remedies-lost-host" = lost_host, on_kind, exclusive:
         "a host that is off gets the taint: its pod is replaced, and its volume is kept";
 };
@@ -77,9 +83,18 @@ impl Admin {
 
     /// Returns the old volume.
     async fn replace(&self, pod: &str) -> Result<String> {
+        self.replace_with(pod, "").await
+    }
+
+    /// Does not wait for the other members.
+    async fn lose(&self, pod: &str) -> Result<String> {
+        self.replace_with(pod, "export QUARTET_ACCEPT_LOSS=true;").await
+    }
+
+    async fn replace_with(&self, pod: &str, variables: &str) -> Result<String> {
         let old = self.volume_of(pod).await?;
         let uid = self.stage.api::<Pod>().get(pod).await?.uid().context("no UID")?;
-        self.follow("Replace a volume", &format!("POD={pod}")).await?;
+        self.follow("Replace a volume", &format!("{variables}POD={pod}")).await?;
         self.stage.wait_replaced(pod, &uid, DEADLINE).await?;
         ensure!(self.volume_of(pod).await? != old, "{pod} still has the volume {old}");
         Ok(old)
@@ -144,8 +159,8 @@ async fn routers(stage: Stage) -> Result<()> {
     cluster.change(json!({"paused": true})).await?;
     cluster.condition("Ready", "Unknown", "Paused", DEADLINE).await?;
     let primary = cluster.primary(0).await?.pod;
-    tokio::try_join!(admin.replace("store-router-0"), admin.replace("store-router-1"))?;
-    admin.replace(&primary).await?;
+    tokio::try_join!(admin.lose("store-router-0"), admin.lose("store-router-1"))?;
+    admin.lose(&primary).await?;
     cluster.change(json!({"paused": false})).await?;
     let replica = u8::from(primary.ends_with("-0"));
     let hint = format!("Instance {replica} is the most advanced replica");
@@ -188,6 +203,49 @@ async fn lost_shard(stage: Stage) -> Result<()> {
     sharded_database::Cluster::create(&stage, "store", spec).await?;
     let left = rows("store-shard-0", "SELECT id FROM data").await?;
     ensure!(left == ["1"], "the other shard has {left:?}");
+    admin.delete_kept_volumes().await
+}
+
+async fn other_class(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let spec = json!({"replicas": 1, "partitions": 2, "storage": {"size": "64Mi"}});
+    let cluster = sync_cluster::Cluster::create(&stage, "demo", spec).await?;
+    let locks = HeldLocks::acquire(&cluster, Duration::from_hours(1)).await?;
+
+    let class = &stage.namespace;
+    let change = async |class: &str| {
+        let variables = format!("RESOURCE=synccluster/demo CLASS={class} SIZE=128Mi");
+        admin.follow("Move to another StorageClass", &variables).await
+    };
+    change("missing").await?;
+    cluster.condition("Accepted", "False", "StorageClassNotFound", DEADLINE).await?;
+    copy_default_class(&stage, class, None).await?;
+    change(class).await?;
+    cluster.change(json!({"replicas": 3})).await?;
+    cluster.ready(DEADLINE).await?;
+    let old = ["yet: demo-0."];
+    cluster.condition_message("OldStorageClass", "True", "VolumesNotReplaced", &old, DEADLINE).await?;
+
+    // Only the first one is needed. Each command must wait for the others.
+    try_join_all(["demo-0", "demo-1", "demo-2"].map(|pod| admin.replace(pod))).await?;
+    let moved = cluster.wait_status("all volumes to be replaced", DEADLINE, |status| {
+        ensure!(
+            status.conditions.iter().all(|condition| condition.type_ != "OldStorageClass"),
+            "some are old"
+        );
+        is(status, "Ready", "True", "AllMembersReady").map(drop)
+    });
+    moved.await?;
+    for claim in stage.api::<PersistentVolumeClaim>().list(&ListParams::default()).await? {
+        let spec = json!(claim.spec);
+        ensure!(
+            spec["storageClassName"] == *class && spec["resources"]["requests"]["storage"] == "128Mi",
+            "{spec}"
+        );
+    }
+    locks.check_after_downtime(&cluster).await?;
+
+    admin.run(&format!("kubectl delete storageclass {class}")).await?;
     admin.delete_kept_volumes().await
 }
 

@@ -1,9 +1,11 @@
-//! What clusters of other people need: their user IDs, Services and zones, their outages, and upgrades.
+//! What clusters of other people need: their user IDs, Services and zones, their outages, their routine, and upgrades.
 
 mod all_kinds;
+mod clients;
 mod outages;
 mod plugin;
 mod recreated;
+mod routine;
 mod settings;
 mod tables;
 mod tls;
@@ -31,14 +33,22 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "members are spread over hosts without zones, and over zones of different sizes";
     "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):
         "all kinds get TLS and a new CA under load; then a capture of transfers has no data, and plain clients are refused";
-    "outages-sync" = outages::run::<outages::Messages>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
+    "outages-sync" = outages::run::<clients::Messages>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a SyncCluster serves without the operator, DNS and the API server, also when a member restarts";
-    "outages-storage" = outages::run::<outages::Files>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
+    "outages-storage" = outages::run::<clients::Files>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a StorageCluster serves without the operator, DNS and the API server, also when a member restarts";
-    "outages-sharded" = outages::run::<outages::ShardedRows>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
+    "outages-sharded" = outages::run::<clients::ShardedRows>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a ShardedDatabase serves without the operator, DNS and the API server, also when a primary restarts";
-    "outages-galera" = outages::run::<outages::GaleraRows>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
+    "outages-galera" = outages::run::<clients::GaleraRows>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a GaleraCluster serves without the operator, DNS and the API server, also when a member restarts";
+    "routine-sync" = routine::run::<clients::Messages>, on_kind, exclusive, within_mins(40):
+        "a SyncCluster loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
+    "routine-storage" = routine::run::<clients::Files>, on_kind, exclusive, within_mins(40):
+        "a StorageCluster loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
+    "routine-sharded" = routine::run::<clients::ShardedRows>, on_kind, exclusive, within_mins(40):
+        "a ShardedDatabase loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
+    "routine-galera" = routine::run::<clients::GaleraRows>, on_kind, exclusive, within_mins(40):
+        "a GaleraCluster loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
     "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120), never_in_turn:
         "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write, and its backups are restored";
 };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use futures::future::join_all;
 use tokio::time::MissedTickBehavior;
 
 const PACE: Duration = Duration::from_millis(100);
@@ -14,17 +15,47 @@ const OUTAGE_MAX: Duration = Duration::from_mins(2);
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(20);
 /// Acknowledged writes after the end was requested.
 const LAST_WRITES: usize = 70;
+/// Concurrent writes of [`Writes::fill`].
+const AT_ONCE: i64 = 20;
 
 /// `T`: what an acknowledgment says.
 pub(super) struct Writes<T> {
     kind: &'static str,
     next: i64,
+    outage_max: Duration,
     pub(super) acknowledged: BTreeMap<i64, T>,
 }
 
 impl<T> Writes<T> {
     pub(super) fn new(kind: &'static str) -> Self {
-        Self { kind, next: 1, acknowledged: BTreeMap::new() }
+        Self { kind, next: 1, outage_max: OUTAGE_MAX, acknowledged: BTreeMap::new() }
+    }
+
+    pub(super) fn with_outage_max(self, outage_max: Duration) -> Self {
+        Self { outage_max, ..self }
+    }
+
+    /// Writes as fast as it can until so many writes are acknowledged.
+    pub(super) async fn fill(&mut self, count: usize, write: impl AsyncFn(i64) -> Result<T>) -> Result<()> {
+        let mut last = Instant::now();
+        while self.acknowledged.len() < count {
+            let numbers = self.next..self.next + AT_ONCE;
+            self.next = numbers.end;
+
+            let answers = join_all(numbers.clone().map(|number| write(number))).await;
+            for (number, answer) in numbers.zip(answers) {
+                match answer {
+                    Ok(answer) => {
+                        self.acknowledged.insert(number, answer);
+                        last = Instant::now();
+                    }
+                    Err(error) => {
+                        ensure!(last.elapsed() < OUTAGE_MAX, "{} is not filled: {error:#}", self.kind)
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Writes until `ending` is set, and then some more. A write that fails is not repeated.
@@ -49,7 +80,7 @@ impl<T> Writes<T> {
                     left -= usize::from(ending.get());
                 }
                 Err(error) => {
-                    ensure!(last.elapsed() < OUTAGE_MAX, "{} accepts no writes: {error:#}", self.kind);
+                    ensure!(last.elapsed() < self.outage_max, "{} accepts no writes: {error:#}", self.kind);
                     *errors.entry(error.root_cause().to_string()).or_default() += 1;
                 }
             }

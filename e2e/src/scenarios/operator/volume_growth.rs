@@ -116,7 +116,7 @@ async fn size<K: Kind>(subject: &Subject<K>) -> Result<String> {
 }
 
 /// Copies the default StorageClass under another name, with or without volume expansion.
-async fn copy_default_class(stage: &Stage, name: &str, expansion: Option<bool>) -> Result<()> {
+pub(crate) async fn copy_default_class(stage: &Stage, name: &str, expansion: Option<bool>) -> Result<()> {
     let classes = Api::<StorageClass>::all(stage.client.clone());
     if classes.get_opt(name).await?.is_some() {
         // Left by a failed run.

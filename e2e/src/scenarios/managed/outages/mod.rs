@@ -4,7 +4,6 @@
 //! The resource has the longest name in the longest namespace, three zones, `ndots:2` and another cluster domain.
 
 mod dns;
-mod kinds;
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -17,6 +16,7 @@ use kube::api::{DeleteParams, ListParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
+use super::clients::Client;
 use super::writes::Writes;
 use super::zones::{self, ZONE};
 use crate::cluster::hosts;
@@ -27,8 +27,6 @@ use crate::stage::Stage;
 use crate::subject::{Kind, Subject};
 use crate::wait::until;
 use dns::Dns;
-use kinds::Client;
-pub(super) use kinds::{Files, GaleraRows, Messages, ShardedRows};
 
 /// With `e2e-`, the namespace has 63 characters.
 pub(super) const SERIES: &str = "outages-in-a-namespace-whose-name-is-as-long-as-it-may-be-0";

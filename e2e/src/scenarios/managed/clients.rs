@@ -1,4 +1,6 @@
-//! What differs between the kinds: the spec, a write, and the check that no write is lost.
+//! For scenarios that treat all kinds alike: the spec, a write, and the check that no write is lost.
+
+use std::time::Duration;
 
 use anyhow::Result;
 use mysql_async::prelude::Queryable;
@@ -10,19 +12,19 @@ use quartet_crds::storage_cluster::StorageCluster;
 use quartet_crds::sync_cluster::SyncCluster;
 use serde_json::{Value, json};
 
-use super::DEADLINE;
+use super::all_kinds::{QUEUE, consume_all, has_all};
+use super::writes::Writes;
 use crate::faults::target::Target;
 use crate::load::bank::Account;
-use crate::scenarios::managed::all_kinds::{QUEUE, consume_all, has_all};
-use crate::scenarios::managed::writes::Writes;
 use crate::storage_cluster::Uploaded;
 use crate::subject::{Kind, Subject};
 use crate::wait::until;
 use crate::{galera_cluster, sharded_database, storage_cluster, sync_cluster};
 
+const DEADLINE: Duration = Duration::from_mins(6);
 const TABLE: &str = "CREATE TABLE numbers (number BIGINT PRIMARY KEY)";
 
-pub(in crate::scenarios::managed) trait Client: Sized {
+pub(super) trait Client: Sized {
     type Kind: Kind;
     /// What an acknowledgment says.
     type Answer;
@@ -44,7 +46,7 @@ pub(in crate::scenarios::managed) trait Client: Sized {
     }
 }
 
-pub(in crate::scenarios::managed) struct Messages {
+pub(super) struct Messages {
     url: String,
 }
 
@@ -72,7 +74,7 @@ impl Client for Messages {
     }
 }
 
-pub(in crate::scenarios::managed) struct Files {
+pub(super) struct Files {
     url: String,
 }
 
@@ -101,7 +103,7 @@ impl Client for Files {
     }
 }
 
-pub(in crate::scenarios::managed) struct GaleraRows(Account);
+pub(super) struct GaleraRows(Account);
 
 impl Client for GaleraRows {
     type Kind = GaleraCluster;
@@ -135,7 +137,7 @@ impl Client for GaleraRows {
 }
 
 /// Each write needs both shards.
-pub(in crate::scenarios::managed) struct ShardedRows(sharded_database::Client);
+pub(super) struct ShardedRows(sharded_database::Client);
 
 impl Client for ShardedRows {
     type Kind = ShardedDatabase;
