@@ -18,16 +18,21 @@ pub(crate) fn chart() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../charts/quartet")
 }
 
-/// Uses helm from the path, or the one that `cargo e2e up` installs. Without helm, tests fail.
-pub(crate) fn helm(arguments: &[&str]) -> Result<String, String> {
+/// `PATH`, and after it the folder into which `cargo e2e up` installs helm.
+pub(crate) fn search_path() -> OsString {
     let home = env::var_os("HOME").unwrap_or_default();
     let built = PathBuf::from(home).join(".cache/quartet/bin");
     let mut path = env::var_os("PATH").unwrap_or_default();
     path.push(OsString::from(":"));
     path.push(built);
+    path
+}
+
+/// Without helm, tests fail.
+pub(crate) fn helm(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new("helm")
         .args(arguments)
-        .env("PATH", &path)
+        .env("PATH", search_path())
         // Helm caches what it reads from an API server.
         .env("KUBECACHEDIR", env::temp_dir().join("quartet-chart-tests"))
         .output()

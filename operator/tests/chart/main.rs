@@ -18,4 +18,6 @@ mod network_policy;
 #[cfg(test)]
 mod reachability;
 #[cfg(test)]
+mod release;
+#[cfg(test)]
 mod rendering;
