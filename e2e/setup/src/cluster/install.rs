@@ -38,6 +38,8 @@ pub async fn operator(paths: &Paths, progress: &Progress, client: &Client, image
 
 /// Installs or upgrades the release with Helm 3 or 4. `more`: further arguments.
 pub async fn helm(paths: &Paths, chart: &Path, images: &Images, more: &[&str]) -> Result<()> {
+    remove_pending_revisions(paths).await?;
+
     let own = images.of_chart().into_iter().flat_map(|(name, image)| {
         let set = |field: &str, value: &str| format!("image.{name}.{field}={value}");
         [
@@ -65,6 +67,19 @@ pub async fn helm(paths: &Paths, chart: &Path, images: &Images, more: &[&str]) -
         .deadline(INSTALL_DEADLINE)
         .logged(&paths.logs().join("helm.log"))
         .await?;
+    Ok(())
+}
+
+/// An interrupted helm leaves its revision pending, and helm then refuses every upgrade. The run holds the lock, so no
+/// other helm is at work. The objects stay, and the next revision adopts them.
+async fn remove_pending_revisions(paths: &Paths) -> Result<()> {
+    let pending =
+        format!("owner=helm,name={RELEASE},status in (pending-install,pending-upgrade,pending-rollback)");
+    Command::new(tools::path(paths, "kubectl"))
+        .args(["--context", CONTEXT, "-n", OPERATOR_NAMESPACE, "delete", "secrets", "--selector", &pending])
+        .text()
+        .await
+        .context("remove the revisions of an interrupted helm")?;
     Ok(())
 }
 
