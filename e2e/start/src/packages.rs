@@ -41,11 +41,12 @@ pub const SQL_TOOLS: &[Program] =
 const APPLICATIONS: &[Program] = &[
     ("myloader", "mydumper"),
     ("php", "php-cli"),
-    ("/usr/share/doc/php-intl/copyright", "php-intl"),
-    ("/usr/share/doc/php-mbstring/copyright", "php-mbstring"),
-    ("/usr/share/doc/php-mysql/copyright", "php-mysql"),
-    ("/usr/share/doc/php-redis/copyright", "php-redis"),
-    ("/usr/share/doc/php-xml/copyright", "php-xml"),
+    // These packages contain only documentation, which slim images omit. The modules' paths depend on PHP's version.
+    ("/var/lib/dpkg/info/php-intl.list", "php-intl"),
+    ("/var/lib/dpkg/info/php-mbstring.list", "php-mbstring"),
+    ("/var/lib/dpkg/info/php-mysql.list", "php-mysql"),
+    ("/var/lib/dpkg/info/php-redis.list", "php-redis"),
+    ("/var/lib/dpkg/info/php-xml.list", "php-xml"),
 ];
 /// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
 pub const STORAGE_TOOLS: &[Program] =
