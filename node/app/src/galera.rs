@@ -66,6 +66,9 @@ pub(crate) struct Galera {
     /// Further settings of MariaDB, as lines of the section [mysqld] of my.cnf
     #[arg(long, env = "QUARTET_SERVER_CONFIG", default_value = "")]
     pub(crate) server_config: String,
+    /// Create the cluster with lower_case_table_names = 1; existing data keeps its value
+    #[arg(long, env = "QUARTET_LOWER_CASE_TABLE_NAMES")]
+    pub(crate) lower_case_table_names: bool,
     #[command(flatten)]
     tls: crate::security::Tls,
 }
@@ -136,7 +139,8 @@ pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
     quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| galera.passwords.clone());
 
     let options = galera.server_options.iter().map(|(name, value)| format!("{name} = {value}\n"));
-    let server_config = options.chain([galera.server_config]).collect();
+    let table_names = galera.lower_case_table_names.then(|| "\nlower_case_table_names = 1\n".to_owned());
+    let server_config = options.chain([galera.server_config]).chain(table_names).collect();
     let options = quartet_galera::Options {
         ordinal: galera.id,
         security: galera.tls.follow(None)?,

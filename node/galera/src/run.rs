@@ -24,7 +24,8 @@ use crate::proxies::Proxies;
 use crate::server::config::SOCKET;
 use crate::server::installed::{Installed, Version, refusal};
 use crate::server::sql::Sql;
-use crate::server::{Children, provider};
+use crate::server::table_names::TableNames;
+use crate::server::{Children, provider, slow_log};
 use crate::unreplicated::{Unreplicated, ddl};
 use crate::volume::{Volume, VolumeError};
 use crate::{admin, service, statistics, streams, tls, trial};
@@ -62,6 +63,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     children.adopt();
     let installed = fit_to_server(&children, &mut options).await?;
     let library = ddl::listen(&options.run_dir).map_err(RunError::Config)?;
+    slow_log::forward(&options.run_dir).map_err(RunError::Config)?;
     let peers = Peers::new(options.ordinal, security.clone()).map_err(RunError::Client)?;
     peers.watch(&inputs.borrow().settings);
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
@@ -159,8 +161,7 @@ async fn fit_to_server(children: &Children, options: &mut Options) -> Result<Ins
     };
     if let Some(why) = &installed.refusal {
         tracing::error!(why, "the server rejects spec.config and starts without it");
-        options.server_config =
-            if streams::are_on(options) { Privileges::REPLICATION_CONFIG } else { "" }.into();
+        options.server_config = indispensable_settings(options);
     }
 
     let folder = options.run_dir.join("trial");
@@ -184,4 +185,23 @@ async fn fit_to_server(children: &Children, options: &mut Options) -> Result<Ins
         options.program = None;
     }
     Ok(installed)
+}
+
+/// What is kept of rejected settings. A cluster that is created without its table names could not get them later.
+fn indispensable_settings(options: &Options) -> String {
+    let replication = if streams::are_on(options) { Privileges::REPLICATION_CONFIG } else { "" };
+    TableNames::configured(&options.server_config).overriding("") + replication
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::Published;
+
+    #[test]
+    fn rejected_settings_keep_their_table_names() {
+        let server_config = "lower_case_table_names = 1\nmax_conections = 50".into();
+        let options = Options { server_config, ..Published::example_options() };
+        assert_eq!(indispensable_settings(&options).trim(), "lower_case_table_names = 1");
+    }
 }

@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::server::table_names::TableNames;
+
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     #[error("cannot read {path}")]
@@ -106,6 +108,11 @@ impl Volume {
     /// The server's data directory.
     pub fn data(&self) -> &Path {
         &self.data
+    }
+
+    pub(crate) fn table_names(&self) -> Result<TableNames, VolumeError> {
+        TableNames::recorded(&self.data)
+            .map_err(|source| VolumeError::Read { path: self.data.clone(), source })
     }
 
     /// The folder for large temporary files. It is outside of the data, so it is no database, and transfers leave it out.

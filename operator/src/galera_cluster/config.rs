@@ -7,6 +7,8 @@ use std::ops::RangeInclusive;
 const SECTIONS: [&str; 5] = ["mysqld", "mariadbd", "mariadb", "server", "galera"];
 /// Fewer leave no room for the connections of the member's manager.
 const CONNECTIONS: RangeInclusive<u32> = 20..=10_000;
+/// Only this name is accepted. Its abbreviations and prefixes are [`RESERVED`].
+const TABLE_NAMES: &str = "lower_case_table_names";
 /// Settings on which data safety or the operation of the cluster depends, and the field to use instead, if there is
 /// one.
 const RESERVED: [(&str, &str); 32] = [
@@ -30,7 +32,7 @@ const RESERVED: [(&str, &str); 32] = [
     ("innodb_read_only", ""),
     ("innodb_undo_directory", ""),
     ("log_error", ""),
-    ("lower_case_table_names", ""),
+    (TABLE_NAMES, "a line with its full name and no prefix"),
     ("pid_file", ""),
     ("plugin_wsrep_provider", ""),
     ("port", ""),
@@ -101,6 +103,11 @@ pub(super) fn settings(text: &str) -> String {
     lines(text).filter_map(|line| Some(setting(line).ok()?? + "\n")).collect()
 }
 
+pub(super) fn has_lower_case_names(text: &str) -> bool {
+    let settings = settings(text);
+    settings.lines().rev().find_map(|line| line.strip_prefix(TABLE_NAMES)) == Some(" = 1")
+}
+
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.trim_start_matches('\u{feff}').lines().map(str::trim)
 }
@@ -121,6 +128,12 @@ fn setting(line: &str) -> Result<Option<String>, String> {
     let name = name.trim().to_ascii_lowercase().replace('-', "_");
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.')) {
         return Err(format!("\"{line}\" is not NAME=VALUE"));
+    }
+    if name.trim_start_matches("loose_") == TABLE_NAMES {
+        return match value.map(unquoted) {
+            Some(value @ ("0" | "1")) => Ok(Some(format!("{TABLE_NAMES} = {value}"))),
+            _ => Err(format!("{TABLE_NAMES} must be 0 or 1")),
+        };
     }
     if let Some((own, field)) = reserved(&name) {
         let instead = if field.is_empty() { "the operator; remove this line" } else { field };
@@ -204,6 +217,10 @@ mod tests {
             ("Innodb_Buffer_Pool_Size=1G", "is set by spec.server.bufferPoolSize"),
             ("wsrep_provider_options=gcs.fc_limit=1", "wsrep_provider_options is set"),
             ("disable-wsrep-on", "wsrep_on is set"),
+            ("lower_case_table_names=2", "lower_case_table_names must be 0 or 1"),
+            ("lower_case_table_names", "lower_case_table_names must be 0 or 1"),
+            ("lower_case_table=1", "a line with its full name"),
+            ("skip-lower-case-table-names", "a line with its full name"),
             ("max_connections=5", "max_connections must be between 20 and 10000"),
             ("max_connections=1000000", "max_connections must be between 20 and 10000"),
             ("max_connections: 500", "is not NAME=VALUE"),

@@ -11,6 +11,7 @@ pub mod observe;
 pub mod plan;
 pub mod status;
 mod storage_users;
+mod table_names;
 pub mod user_secrets;
 pub mod validate;
 

@@ -53,11 +53,12 @@ pub fn status(
     let mut faults = verdict.faults.to_vec();
     let refused = seen.reports().find_map(|report| report.config_refused.as_ref());
     faults.extend(refused.map(|why| {
-        fault(
-            "spec.config",
-            Reason::SpecInvalid,
-            format!("the server rejects these settings and runs without them: {why}"),
-        )
+        let message = if why.starts_with(super::table_names::CONFLICT) {
+            why.clone()
+        } else {
+            format!("the server rejects these settings and runs without them: {why}")
+        };
+        fault("spec.config", Reason::SpecInvalid, message)
     }));
     faults.extend(verdict.valid.iter().flat_map(|valid| user_secrets::faults(&valid.spec, seen)));
     faults.extend(view.as_ref().and_then(|view| resync::fault(obj, view)));

@@ -10,7 +10,7 @@ use quartet_crds::{
     galera_cluster::{GaleraCluster, GaleraClusterSpec},
 };
 
-use super::{LABEL, LiveCluster, config};
+use super::{LABEL, LiveCluster, config, table_names};
 use crate::{
     args::UserIds,
     children::Parent,
@@ -57,6 +57,7 @@ pub fn validate(obj: &GaleraCluster, seen: &LiveCluster, inputs: &Inputs) -> Res
     }
     let wrong = config::faults(&spec.config);
     all.extend(wrong.into_iter().map(|why| fault("spec.config", Reason::SpecInvalid, why)));
+    all.extend(table_names::faults(obj, seen));
     let outer = [("spec.service", &spec.service), ("spec.writerService", &spec.writer_service)];
     all.extend(outer.into_iter().flat_map(|(field, service)| faults::of_service(field, Some(service))));
     let Some(valid) = restore(obj, inputs) else {

@@ -36,6 +36,17 @@ fn spring_batch() {
     Galera::shared().check("spring_batch", programs::spring_batch);
 }
 
+/// It writes the names of its tables and sequences in capitals.
+#[test]
+fn spring_batch_with_names_in_lower_case() {
+    Galera::start_with("lower_case_table_names = 1").check("spring_batch", |database| {
+        programs::spring_batch(database);
+
+        let counts = "SELECT (SELECT COUNT(*) FROM Payment), (SELECT COUNT(*) FROM Batch_Job_Execution)";
+        assert_eq!(run(client(database, "mariadb").args(["Spring_Batch", "-Ne", counts])), "50\t2\n");
+    });
+}
+
 #[test]
 fn flyway() {
     Galera::shared().check("flyway", programs::flyway);
@@ -142,9 +153,14 @@ impl Galera {
     }
 
     fn start() -> Self {
+        Self::start_with("")
+    }
+
+    fn start_with(config: &'static str) -> Self {
         let runtime = Runtime::new().unwrap();
         let shape = Shape { members: sized(2, 3), sst: "rsync", tls: Mode::Off };
         let mut cluster = runtime.block_on(Cluster::new(shape, &SPEC));
+        cluster.config = config;
 
         let settings = std::fs::read(cluster.folder().join("settings.json")).unwrap();
         let mut settings: Value = serde_json::from_slice(&settings).unwrap();

@@ -53,7 +53,7 @@ pub(crate) struct Cluster {
     /// Members that start from now on archive their transactions.
     pub(super) archives: bool,
     /// Further settings of members that start from now on.
-    pub(super) config: &'static str,
+    pub(crate) config: &'static str,
     root: tempfile::TempDir,
 }
 

@@ -19,8 +19,10 @@ mod privileges;
 #[cfg(feature = "long")]
 mod repairs;
 mod rights;
+mod slow_log;
 #[cfg(feature = "long")]
 mod streams;
+mod table_names;
 #[cfg(feature = "long")]
 mod to_a_time;
 mod transfers;

@@ -17,6 +17,11 @@ pub(crate) struct Plain {
 
 impl Plain {
     pub(crate) fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// `options`: further ones of the server.
+    pub(crate) fn start_with(options: &[&str]) -> Self {
         let (folder, port) = (server_folder(), free_port());
         let (path, certificates) = (folder.path().display(), Certificates::new(folder.path(), Mode::Enabled));
         let common =
@@ -29,7 +34,7 @@ impl Plain {
              --ssl-cert={path}/tls/tls.crt --ssl-key={path}/tls/tls.key --skip-name-resolve --binlog-format=ROW"
         );
         let mut command = Command::new(quartet_galera::server::PROGRAM);
-        command.args(more.split(' '));
+        command.args(more.split(' ')).args(options);
         let mut process = Process::logged(command, folder.path().join("log"));
         process.start();
         Self { process, port, ca: certificates.ca(), folder }

@@ -188,7 +188,8 @@ impl Importer {
         };
 
         // If this fails, the next attempt does it.
-        if let Some((mut own, request)) = self.members.sql.connect().await.ok().zip(request) {
+        let stored = request.and_then(|request| self.with_stored_name(request).ok());
+        if let Some((mut own, request)) = self.members.sql.connect().await.ok().zip(stored) {
             let _ = self.clean_up(&mut own, &request.database).await;
         }
         let pod = published.borrow().member_name.clone();
@@ -206,14 +207,16 @@ impl Importer {
         for record in &records {
             self.clean_up(own, &record.database).await?;
         }
-        let Some(request @ Request { database, id, .. }) = request else {
+        let Some(written) = request else {
             self.report.send_replace(None);
             return Ok(());
         };
+        let request = &self.with_stored_name(written)?;
+        let Request { database, id, .. } = request;
 
         let is_ours = records.iter().any(|record| (&record.database, &record.id) == (database, id));
         self.check_target(own, request, is_ours).await?;
-        let mut follower = Box::pin(self.copy(own, request, is_ours, copies)).await?;
+        let mut follower = Box::pin(self.copy(own, request, &written.database, is_ours, copies)).await?;
         self.report(Phase::Following, "");
         let counters = Box::pin(follower.follow()).await?;
 
@@ -227,6 +230,13 @@ impl Importer {
         own.exec_drop("REPLACE INTO quartet.import_differences VALUES (1, ?)", (list,)).await?;
         own.exec_drop("UPDATE quartet.imports SET is_done = TRUE WHERE `database` = ?", (database,)).await?;
         self.report_done(own).await
+    }
+
+    fn with_stored_name(&self, request: &Request) -> Result<Request, Stop> {
+        Ok(Request {
+            database: self.members.volume.table_names()?.stored(&request.database),
+            ..request.clone()
+        })
     }
 
     /// `is_ours`: the database has an earlier copy of this import.
@@ -245,16 +255,17 @@ impl Importer {
         Err(Stop::Interrupted(why))
     }
 
-    /// Replaces the database by a snapshot of the source.
+    /// Replaces the database by a snapshot of the source. `written`: its name in the spec, which any source knows.
     async fn copy<'a>(
         &'a self,
         own: &mut Conn,
         request: &'a Request,
+        written: &str,
         is_repeated: bool,
         copies: &mut u32,
     ) -> Result<Follower<'a>, Stop> {
         let Request { database, id, .. } = request;
-        let (mut source, uses_tls) = source::connect(&request.source, database).await.map_err(|error| {
+        let (mut source, uses_tls) = source::connect(&request.source, written).await.map_err(|error| {
             let (host, port) = (&request.source.host, request.source.port);
             Stop::Interrupted(format!("Cannot connect to the source at {host}, port {port}: {error}"))
         })?;
@@ -310,8 +321,9 @@ impl Importer {
 
     /// Returns the estimated size of the rows. `is_repeated`: an earlier copy still takes room.
     async fn check_source(&self, source: &mut Conn, is_repeated: bool) -> Result<u64, Stop> {
+        let names = self.members.volume.table_names()?;
         let (mut obstacles, (rows, indexes)) =
-            (source::obstacles(source).await?, source::size(source).await?);
+            (source::obstacles(source, names).await?, source::size(source).await?);
         if !is_repeated && self.members.volume.room()?.0 < (rows + indexes) / 4 * 5 {
             obstacles
                 .push(format!("The source has {} MiB: increase spec.storage.size.", (rows + indexes) >> 20));

@@ -21,6 +21,7 @@ use crate::schema::accounts::{self, Account};
 use crate::schema::statement::identifier;
 use crate::server::config::SOCKET;
 use crate::server::sql::disconnect;
+use crate::server::table_names::TableNames;
 use crate::unreplicated::Unreplicated;
 
 /// Engines whose tables have their own rows. They become InnoDB tables.
@@ -48,6 +49,7 @@ pub(super) struct Refusal {
 pub(super) struct Schema<'a> {
     members: &'a Unreplicated,
     pub(super) database: &'a str,
+    pub(super) names: TableNames,
     /// Both sides after the last update.
     pub(super) source: Catalog,
     pub(super) copy: Catalog,
@@ -68,6 +70,7 @@ impl<'a> Schema<'a> {
         let mut schema = Self {
             members,
             database,
+            names: members.volume.table_names()?,
             source: Catalog::new(),
             copy: Catalog::new(),
             untracked: BTreeSet::new(),

@@ -11,6 +11,7 @@ use super::Stop;
 use super::catalog::{self, Catalog};
 use super::rows::{self, Checksums};
 use crate::server::sql::{SqlError, within};
+use crate::server::table_names::{OPTION, TableNames};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const KEEPALIVE: Duration = Duration::from_secs(20);
@@ -86,9 +87,9 @@ pub(super) async fn size(source: &mut Conn) -> Result<(u64, u64), Error> {
     Ok(source.query_first(SIZE).await?.unwrap_or_default())
 }
 
-/// One sentence for each obstacle.
-pub(super) async fn obstacles(source: &mut Conn) -> Result<Vec<String>, Error> {
-    let mut found = Vec::new();
+/// One sentence for each obstacle. `names`: those of this cluster.
+pub(super) async fn obstacles(source: &mut Conn, names: TableNames) -> Result<Vec<String>, Error> {
+    let mut found = Vec::from_iter(other_table_names(source, names).await?);
     if source.query_first(SETTINGS).await? != Some(true) {
         found.push(
             "The source needs log_bin and binlog_format = ROW. Its clients must reconnect after a change."
@@ -113,6 +114,19 @@ pub(super) async fn obstacles(source: &mut Conn) -> Result<Vec<String>, Error> {
         found.push(format!("Grant these privileges to the source's user: {}.", missing.join(", ")));
     }
     Ok(found)
+}
+
+/// The source's log and stored code would name tables that the copy does not have.
+async fn other_table_names(source: &mut Conn, own: TableNames) -> Result<Option<String>, Error> {
+    let theirs: String = source.query_first(format!("SELECT CONCAT(@@{OPTION})")).await?.unwrap_or_default();
+    let advice = match theirs.as_str() {
+        value if value == own.to_string() => return Ok(None),
+        "0" | "1" => {
+            "Delete this resource and its volumes, and create it with the source's value in spec.config"
+        }
+        _ => "That value cannot be imported. Load a dump into a cluster that has the value 1",
+    };
+    Ok(Some(format!("The source has {OPTION} = {theirs}, and this cluster {own}. {advice}.")))
 }
 
 pub(super) async fn end_of_log(source: &mut Conn) -> Result<Position, Error> {

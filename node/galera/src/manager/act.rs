@@ -116,7 +116,7 @@ impl Manager {
         let (volume, children, options) =
             (Arc::clone(&self.volume), self.children.clone(), Arc::clone(&self.options));
         let (inputs, client) = (self.inputs.borrow().clone(), self.client.clone());
-        let group_history = self.peers.now().iter().find_map(|peer| Some(peer.primary()?.position?.cluster));
+        let history = self.peers.now().iter().find_map(|peer| Some(peer.primary()?.position?.cluster));
         self.spawn_step(async move {
             let mut more = Vec::new();
             if let Start::Join(join) = &mut start {
@@ -129,9 +129,8 @@ impl Manager {
             } else if let Err(error) = votes::forget_join(&volume) {
                 tracing::warn!(%error, "cannot remove the record of the last join");
             }
-            Event::ServerStarted(
-                step::start(&volume, &children, &options, &inputs, start, group_history, more).await,
-            )
+            let group = step::Group { history, client };
+            Event::ServerStarted(step::start(&volume, &children, &options, &inputs, start, group, more).await)
         });
     }
 

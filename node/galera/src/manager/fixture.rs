@@ -88,7 +88,7 @@ impl Published {
         Self::unknown(&Self::example_options(), &identity, &Self::example_inputs())
     }
 
-    pub(super) fn example_options() -> Options {
+    pub(crate) fn example_options() -> Options {
         Options {
             security: quartet_security::Security::default(),
             backups: quartet_backup::Backups::default(),

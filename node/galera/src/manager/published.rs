@@ -57,6 +57,12 @@ impl Published {
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 impl Manager {
+    /// The data of a member that does not serve may still be replaced.
+    fn table_names_conflict(&self, state: MemberState) -> Option<String> {
+        let names = self.volume.table_names().ok().filter(|_| state.is_primary())?;
+        names.conflict(&self.options.server_config)
+    }
+
     pub(super) fn to_publish(&self, now: Instant) -> Published {
         let (mut published, sst, begun_from, queue) = {
             // Borrow the settings only once: a second borrow deadlocks if they change in between.
@@ -142,7 +148,7 @@ impl Manager {
             granted: self.granted,
             schema: self.schema.report(),
             tables_not_replicated: self.tables.not_replicated(),
-            config_refused: self.installed.refusal.clone(),
+            config_refused: self.table_names_conflict(state).or_else(|| self.installed.refusal.clone()),
             disk_free_bytes: free,
             disk_total_bytes: total,
             ..published.member

@@ -130,9 +130,17 @@ impl Schema {
 impl Manager {
     pub(super) fn apply_schema(&mut self, now: Instant) {
         let Some(running) = self.state.running() else { return };
-        let (sql, inputs) = (running.sql.clone(), self.inputs.borrow().clone());
+        let (sql, mut inputs) = (running.sql.clone(), self.inputs.borrow().clone());
         let Some(hash) = inputs.schema_hash() else { return };
         let Some(part) = self.schema.due(now, Some(hash)) else { return };
+        let names = match self.volume.table_names() {
+            Ok(names) => names,
+            Err(error) => {
+                self.last_error = Some(chain(&error));
+                return;
+            }
+        };
+        names.convert_settings(&mut inputs.settings);
         let (run, file) = (self.run, self.options.passwords.join(Privileges::FILE));
         self.schema.progress(part).running = true;
         // Publish this before the claim is stored: other members that find the claim check this member's report.
@@ -140,7 +148,10 @@ impl Manager {
         self.spawn_step(async move {
             let result = match part {
                 Part::DatabasesAndUsers => match files::optional(files::json(&file)) {
-                    Ok(privileges) => schema::make_with(&sql, &inputs, privileges).await,
+                    Ok(privileges) => {
+                        let privileges = privileges.map(|privileges| names.convert_privileges(privileges));
+                        schema::make_with(&sql, &inputs, privileges).await
+                    }
                     Err(error) => return Event::SchemaApplied(part, hash, Err(chain(&error))),
                 },
                 Part::InitSql => schema::fill(&sql, run, &inputs).await,

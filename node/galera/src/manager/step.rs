@@ -16,13 +16,16 @@ use crate::decide::{Join, Start};
 use crate::examine::{self, ExamineError, Found, TRANSFER_FOLDER, saved};
 use crate::inputs::Inputs;
 use crate::options::Options;
+use crate::peers::requests::{Failure, PeerClient};
 use crate::server::config::{Config, cluster_address};
 use crate::server::sizes::{GCACHE, Sizes};
 use crate::server::sql::Sql;
+use crate::server::table_names::TableNames;
 use crate::server::{
-    self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts, transfer_port,
+    self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts, slow_log,
+    transfer_port,
 };
-use crate::unreplicated::{events, gap, majority};
+use crate::unreplicated::{events, gap, majority, table_names};
 use crate::volume::{Identity, Volume, VolumeError};
 use crate::{backup, import, streams, tls};
 
@@ -34,8 +37,16 @@ pub(super) enum StepError {
     Install(#[from] InstallError),
     #[error(transparent)]
     Spawn(#[from] SpawnError),
+    #[error("cannot ask the other members for lower_case_table_names")]
+    TableNames(#[source] Failure),
     #[error("the start was interrupted")]
     Interrupted,
+}
+
+/// What a start needs from the other members.
+pub(super) struct Group {
+    pub(super) history: Option<Uuid>,
+    pub(super) client: Option<PeerClient>,
 }
 
 fn config<'a>(
@@ -80,6 +91,7 @@ fn write_config(
     group_name: &str,
     logs: Option<Stem>,
     transfer_port: u16,
+    names: TableNames,
 ) -> Result<(), VolumeError> {
     let name = server::server_name(&inputs.settings.name, options.ordinal);
     let run = &options.run_dir;
@@ -90,7 +102,8 @@ fn write_config(
     let sizes = Sizes::of(options, volume)
         .map_err(|source| VolumeError::Read { path: volume.data().to_owned(), source })?;
     let defaults = format!("tmpdir = {}\n{}", volume.temporary().display(), sizes.config());
-    let more = defaults + &options.server_config + &logs.map(Stem::config).unwrap_or_default();
+    let overrides = names.overriding(&options.server_config) + &logs.map(Stem::config).unwrap_or_default();
+    let more = defaults + &slow_log::config(run) + &options.server_config + &overrides;
     let config = Config {
         more: &more,
         gcache_bytes: sizes.gcache_bytes,
@@ -118,7 +131,8 @@ pub(super) async fn examine(
     save_mark(volume, mark)?;
     let stem = logs::existing(volume.data()).map_err(unwritten(volume))?;
     // A recovery opens no port.
-    write_config(volume, options, inputs, &inputs.settings.cluster_name, stem, *ROTATED_PORTS.start())?;
+    let port = *ROTATED_PORTS.start();
+    write_config(volume, options, inputs, &inputs.settings.cluster_name, stem, port, volume.table_names()?)?;
     let found = examine::examine(volume, &recovery(children, options)).await?;
     save_history(volume, &found)?;
     Ok((volume.identity()?, found))
@@ -155,7 +169,7 @@ pub(super) async fn start(
     options: &Options,
     inputs: &Inputs,
     start: Start,
-    group_history: Option<Uuid>,
+    group: Group,
     more_arguments: Vec<String>,
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
     end_orphans(children).await?;
@@ -163,9 +177,10 @@ pub(super) async fn start(
     let stem = streams::stem(options);
     let port = transfer_port::take(&options.run_dir)
         .map_err(|source| VolumeError::Write { path: options.run_dir.join(transfer_port::FILE), source })?;
-    write_config(volume, options, inputs, group_name, stem, port)?;
+    let names = choose_table_names(volume, options, &start, group.client.as_ref()).await?;
+    write_config(volume, options, inputs, group_name, stem, port, names)?;
     let effective = match &start {
-        Start::Found => found(volume, children, options, inputs).await?,
+        Start::Found => found(volume, children, options, inputs, names).await?,
         other => other.clone(),
     };
     let (prepared, wanted, sst) = (Arc::clone(volume), effective.clone(), inputs.settings.sst);
@@ -193,7 +208,7 @@ pub(super) async fn start(
         let history = match effective {
             Start::Bootstrap(position) => Some(position.cluster),
             Start::NewHistory { history, .. } => Some(history),
-            Start::Join(_) | Start::Found => group_history,
+            Start::Join(_) | Start::Found => group.history,
         };
         arguments.extend(history.map(server::id::argument));
     }
@@ -208,18 +223,40 @@ pub(super) async fn start(
     Ok((Box::new(RunningServer::new(server, sql, &start, Some(group_name.to_owned()), poller)), ended))
 }
 
+/// The value of the data with which the server will run.
+async fn choose_table_names(
+    volume: &Volume,
+    options: &Options,
+    start: &Start,
+    client: Option<&PeerClient>,
+) -> Result<TableNames, StepError> {
+    match (start, client) {
+        (Start::Join(Join { from: None, .. }), Some(client)) => {
+            table_names::of_cluster(client).await.map_err(StepError::TableNames)
+        }
+        (Start::Found | Start::Join(Join { from: None, .. }), _) => {
+            Ok(TableNames::configured(&options.server_config))
+        }
+        _ => Ok(volume.table_names()?),
+    }
+}
+
 /// Fills the empty volume on which the cluster is created. Returns how to start its server.
 async fn found(
     volume: &Arc<Volume>,
     children: &Children,
     options: &Options,
     inputs: &Inputs,
+    names: TableNames,
 ) -> Result<Start, StepError> {
     if options.backups.restore().is_some() {
-        return Ok(Start::Bootstrap(backup::restore(volume, children, options, &inputs.settings).await));
+        let mut settings = inputs.settings.clone();
+        names.convert_settings(&mut settings);
+        return Ok(Start::Bootstrap(backup::restore(volume, children, options, &settings).await));
     }
     volume.begin_founding()?;
     server::install(children, volume.data(), &options.run_dir).await?;
+    names.record(volume.data()).map_err(unwritten(volume))?;
 
     // Galera would choose the history only after the start.
     if server::id::is_needed(&options.server_config) {

@@ -10,6 +10,7 @@ use mysql_async::prelude::Queryable;
 
 use super::accounts::{Account, OWN_PREFIX, is_superuser};
 use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::server::table_names::TableNames;
 
 /// The server opens the definitions of all tables.
 const LIST_TIMEOUT: Duration = Duration::from_mins(10);
@@ -68,6 +69,7 @@ pub(super) struct Code {
 pub(super) struct Catalog {
     pub(super) databases: BTreeMap<String, Control>,
     pub(super) code: Vec<Code>,
+    pub(super) names: TableNames,
 }
 
 impl Code {
@@ -122,7 +124,10 @@ impl Catalog {
         let mut reader = Account::Reader.connect(sql).await?;
         within(LIST_TIMEOUT, reader.query_drop(SESSION)).await?;
         let databases = of_grants(&mut reader).await?;
-        let mut catalog = Self { databases, code: within(LIST_TIMEOUT, reader.query_map(CODE, code)).await? };
+        let names = within(LIST_TIMEOUT, reader.query_first("SELECT @@lower_case_table_names = 1")).await?;
+        let names = TableNames::lower_case_if(names == Some(true));
+        let mut catalog =
+            Self { databases, names, code: within(LIST_TIMEOUT, reader.query_map(CODE, code)).await? };
         disconnect(reader).await;
 
         catalog.databases.retain(|name, _| !SYSTEM_DATABASES.contains(&name.as_str()));

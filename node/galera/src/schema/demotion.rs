@@ -197,6 +197,7 @@ impl Demotion<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::table_names::TableNames;
 
     fn rights_of(database: &str, body: &str) -> Rights {
         let procedure = |database: &str, name: &str| Code {
@@ -210,6 +211,7 @@ mod tests {
         let catalog = Catalog {
             databases: databases.map(|(name, control)| (name.to_owned(), control)).into(),
             code: vec![procedure("shop", "helper")],
+            names: TableNames::CaseSensitive,
         };
         let reach = Reach::of(&format!("CREATE PROCEDURE p() BEGIN {body}; END"), database, &catalog);
         rights(&procedure(database, "p"), &reach, &["t".to_owned()], &catalog)

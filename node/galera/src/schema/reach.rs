@@ -31,7 +31,7 @@ const CHANGES: &str = "CREATE REPLACE ALTER DROP RENAME";
 pub(super) struct Token {
     /// In upper case, without quotes.
     pub(super) text: String,
-    /// The same, as it was written.
+    /// The same, as it was written. [`Reach::of`] converts it as the server does with the name of a table.
     written: String,
     is_quoted: bool,
     pub(super) end: usize,
@@ -87,6 +87,8 @@ impl Reach {
                 });
             }
         }
+
+        catalog.names.convert(tokens.iter_mut().map(|token| &mut token.written));
 
         let words: Vec<&str> = tokens.iter().map(|token| token.text.as_str()).collect();
         let mut reach = Self {
@@ -270,11 +272,23 @@ fn is_among(word: &str, words: &str) -> bool {
 mod tests {
     use super::*;
     use crate::schema::control::Control;
+    use crate::server::table_names::TableNames;
+
+    #[test]
+    fn with_names_in_lower_case_every_spelling_of_a_database_counts() {
+        let databases = ["shop", "other"].map(|name| (name.to_owned(), Control::Replace)).into();
+        let catalog = Catalog { databases, code: Vec::new(), names: TableNames::LowerCase };
+        let reach = |text| Reach::of(text, "shop", &catalog);
+
+        assert!(!reach("CREATE DATABASE IF NOT EXISTS Shop; USE SHOP; DELETE FROM Shop.T").leaves_database());
+        assert!(reach("SELECT 1 FROM `Other`.T").mentioned.contains("other"));
+        assert!(reach("DELETE FROM MySQL.Proc").needs.contains(&Need::Secrets));
+    }
 
     #[test]
     fn only_other_databases_and_statements_on_the_server_need_the_superuser() {
         let databases = ["shop", "other"].map(|name| (name.to_owned(), Control::Replace)).into();
-        let catalog = Catalog { databases, code: Vec::new() };
+        let catalog = Catalog { databases, code: Vec::new(), names: TableNames::CaseSensitive };
         let inside = [
             "CREATE DATABASE IF NOT EXISTS `shop`; USE shop; CREATE TABLE shop.t (user TEXT, role TEXT)",
             "INSERT INTO t VALUES ('GRANT other.t') -- DROP USER a",

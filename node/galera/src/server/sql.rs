@@ -42,11 +42,11 @@ pub struct Sql {
 }
 
 /// Overrides what the user has configured for all sessions. `sql_mode` has MariaDB's defaults: some modes change the
-/// meaning of `BEGIN`, or let GRANT create users without a password.
-const SESSION: &str = "SET SESSION wsrep_sync_wait = 0, sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,\
-                       NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION'";
-/// Turns off the logs of a session that sends the hash of a password. MariaDB accepts a hash only in a statement's text.
-pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON, slow_query_log = OFF";
+/// meaning of `BEGIN`, or let GRANT create users without a password. The slow log is for clients' statements.
+const SESSION: &str = "SET SESSION wsrep_sync_wait = 0, slow_query_log = OFF, sql_mode = 'STRICT_TRANS_TABLES,\
+                       ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION'";
+/// Turns off the general log of a session that sends the hash of a password. MariaDB accepts a hash only in a statement's text.
+pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON";
 /// Timeout of steps that are better left out than done late.
 pub const QUICK: Duration = Duration::from_millis(800);
 /// Timeout of logins, and of statements that the server answers from memory. Only an overloaded server is that late, and

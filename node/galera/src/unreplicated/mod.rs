@@ -7,6 +7,7 @@ pub(crate) mod gap;
 pub(crate) mod majority;
 pub(crate) mod origin;
 pub(crate) mod sequences;
+pub(crate) mod table_names;
 pub(crate) mod votes;
 
 use std::sync::Arc;
@@ -60,7 +61,7 @@ impl Unreplicated {
         let outcome =
             |body: Body| async move { Ok::<_, Refusal>(Json(for_outcome.outcome(body::read(body)?).await)) };
         let rows = |body: Body| async move { answer(for_rows.all_rows(&body::read(body)?).await) };
-        let for_history = self.clone();
+        let (for_history, for_names) = (self.clone(), self.clone());
         let partitions =
             |body: Body| async move { answer(for_history.history_partitions(&body::read(body)?).await) };
         let routes = Router::new()
@@ -72,6 +73,7 @@ impl Unreplicated {
             .route(gap::PATH, get(|| async move { answer(gap::required(&for_gap)) }))
             .route(events::PATH, get(|| async move { answer(events::read(&sql).await) }))
             .route(sequences::PATH, get(|| async move { answer(own.own_reservations().await) }))
+            .route(table_names::PATH, get(|| async move { answer(for_names.table_names_of_primary()) }))
             .route(votes::PATH, get(|| async move { answer(votes::last_skipped(&volume)) }));
         token::required(routes, self.options.admin_token_file.clone())
     }

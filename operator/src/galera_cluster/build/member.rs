@@ -10,7 +10,9 @@ use quartet_client::{
 };
 
 use super::{
-    super::{CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, validate::Valid},
+    super::{
+        CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, config, table_names, validate::Valid,
+    },
     SETTINGS, settings, sizes, user,
 };
 use crate::{
@@ -64,6 +66,7 @@ fn member(valid: &Valid) -> Container {
         image: Some(valid.mariadb_image.clone()),
         image_pull_policy: pod::pull_policy(&valid.pull_policy),
         command: Some(vec![format!("{NODE}/quartet-node"), "galera".to_owned()]),
+        args: config::has_lower_case_names(&valid.server_config).then(|| vec![table_names::FLAG.to_owned()]),
         env: Some(environment(valid)),
         ports: Some(vec![
             port("mysql", CLIENT_PORT),

@@ -77,8 +77,8 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
     };
     if let Some(one) = (0..members).find(rejects_config) {
         let message = format!(
-            "{} runs without spec.config, because its server rejects it. The other members are not restarted until \
-             you correct it.",
+            "{} rejects spec.config; the condition Accepted says why. The other members are not restarted until you \
+             correct it.",
             view.name(one)
         );
         return Some(Plan::wait(Reason::RolloutWaiting, message));

@@ -61,6 +61,7 @@ fn notes(schema: &Schema<'_>, object: &Object, source: &Definition) -> Notes {
     let mut notes = Notes::default();
     let statement = source.statement().filter(|_| object.kind.is_code());
     let databases = statement.iter().flat_map(|statement| statement.other_databases(schema.database));
+    let databases = databases.filter(|other| schema.names.stored(other) != schema.database);
     let databases = databases.collect::<Vec<_>>().join(", ");
 
     match (schema.left_out.get(object), schema.copy.get(object)) {

@@ -49,7 +49,7 @@ const BLOCKING: [&str; 4] = ["init_connect", "foreign_key_checks", "autocommit",
 const LIMITS: [&str; 2] = ["max_allowed_packet", "max_connections"];
 /// `spec.config` cannot change these, or members need their values.
 const FIXED: &str = "version autocommit default_storage_engine enforce_storage_engine \
-    init_file innodb_page_size innodb_force_recovery innodb_strict_mode lower_case_table_names \
+    init_file innodb_page_size innodb_force_recovery innodb_strict_mode \
     secure_file_priv secure_timestamp skip_grant_tables";
 
 struct Variable {
