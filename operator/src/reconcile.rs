@@ -69,6 +69,8 @@ pub trait Kind: Send + Sync + 'static {
     const LABEL: &'static str;
     /// Whether `spec.restore.time` is allowed.
     const RESTORES_TO_TIME: bool = false;
+    /// Whether `spec.backup.compression` may be other than `none`.
+    const COMPRESSES_BACKUPS: bool = false;
 
     /// Reads objects and queries members. A member that does not respond is an observation, not an error.
     fn observe(

@@ -2,8 +2,10 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::core::Rule;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+
+use crate::duration::{self, Duration};
 
 /// Rule of the spec.
 pub(crate) fn restore_only_at_creation() -> Rule {
@@ -13,6 +15,7 @@ pub(crate) fn restore_only_at_creation() -> Rule {
 
 /// Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Backup {
     pub s3: BackupBucket,
     /// Five fields as in cron, in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`.
@@ -23,6 +26,24 @@ pub struct Backup {
     #[serde(default = "default_keep")]
     #[schemars(range(min = 1, max = 200))]
     pub keep: i32,
+    /// Besides `keep`, keeps all that a restore to any time within this period needs, such as `30d` or `720h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "duration::with_days")]
+    pub keep_for: Option<Duration>,
+    /// GaleraCluster: how new backups are compressed. Default: `none`.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
+    pub compression: Option<Compression>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Compression {
+    None,
+    Zstd,
 }
 
 fn default_schedule() -> String {
@@ -36,6 +57,7 @@ fn default_keep() -> i32 {
 /// Creates the resource from a backup. Can be set only when the resource is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Restore {
+    #[schemars(schema_with = "bucket_to_read")]
     pub s3: BackupBucket,
     /// `latest`, a name from `status.backups`, or such a name without its time for the latest backup of that cluster.
     #[serde(default = "default_backup")]
@@ -48,6 +70,15 @@ pub struct Restore {
 
 fn default_backup() -> String {
     "latest".to_owned()
+}
+
+/// S3 decrypts an object without being told how it was encrypted.
+fn bucket_to_read(generator: &mut SchemaGenerator) -> Schema {
+    let mut schema = BackupBucket::json_schema(generator);
+    if let Some(fields) = schema.get_mut("properties").and_then(|fields| fields.as_object_mut()) {
+        fields.retain(|name, _| !matches!(name.as_str(), "serverSideEncryption" | "kmsKeyId"));
+    }
+    schema
 }
 
 /// A place in an S3 bucket.
@@ -63,6 +94,39 @@ pub struct BackupBucket {
     pub prefix: String,
     #[serde(default, skip_serializing_if = "BucketSecret::is_absent")]
     pub secret_ref: BucketSecret,
+    /// Whether requests name the bucket in their path, or before the endpoint's host name. Default: `path`.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
+    pub addressing: Option<Addressing>,
+    /// Each upload asks the bucket for this encryption, with the header `x-amz-server-side-encryption`.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
+    pub server_side_encryption: Option<ServerSideEncryption>,
+    /// With `aws:kms`: the ID, alias or ARN of the key. Default: the provider's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub kms_key_id: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Addressing {
+    Path,
+    VirtualHost,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ServerSideEncryption {
+    #[serde(rename = "AES256")]
+    Aes256,
+    #[serde(rename = "aws:kms")]
+    AwsKms,
 }
 
 /// A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.
@@ -85,7 +149,7 @@ impl BucketSecret {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
-    /// The backups that can be restored, newest first.
+    /// The backups that can be restored, newest first. Of more than 1,000, the newest ones and the oldest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<StoredBackup>,
     /// GaleraCluster and ShardedDatabase: the latest time that can be restored.

@@ -18,7 +18,8 @@ pub use access::Access;
 pub(crate) use access::galera_access;
 pub(crate) use backup::restore_only_at_creation;
 pub use backup::{
-    Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Restore, RestoreStatus, StoredBackup,
+    Addressing, Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Compression, Restore,
+    RestoreStatus, ServerSideEncryption, StoredBackup,
 };
 pub(crate) use import::import_only_at_creation;
 pub use import::{Import, ImportDifference, ImportStatus, UriRef};

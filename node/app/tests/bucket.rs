@@ -27,7 +27,10 @@ impl Server {
             ..Bucket::default()
         };
         let key = json!({"accessKeyId": s3.access_key_id, "secretAccessKey": s3.secret_access_key});
-        write(&cluster.s3_settings(), &json!({"buckets": [s3.bucket], "keys": [key]}));
+        write(
+            &cluster.s3_settings(),
+            &json!({"buckets": [s3.bucket], "keys": [key], "domains": ["localhost"]}),
+        );
         let server = Self { cluster, s3 };
         until("the bucket exists", async || server.prefix().folders().await.ok()).await;
         server
@@ -105,7 +108,7 @@ pub(crate) async fn choose(
     Ok(chosen)
 }
 
-fn write(path: &Path, value: &serde_json::Value) {
+pub(crate) fn write(path: &Path, value: &serde_json::Value) {
     let next = path.with_extension("next");
     std::fs::write(&next, value.to_string()).unwrap();
     std::fs::rename(next, path).unwrap();

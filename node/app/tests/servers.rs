@@ -6,6 +6,7 @@
 mod applications;
 mod bucket;
 mod bucket_certificates;
+mod bucket_policy;
 #[cfg(feature = "long")]
 mod dev;
 mod faulty_bucket;

@@ -3,6 +3,7 @@
 //! The operator never uses the bucket. Members get it in the Secret `NAME-admin`, and report what it contains.
 
 mod egress;
+mod options;
 mod restore;
 pub(crate) mod restored;
 pub(crate) mod schedule;
@@ -19,6 +20,7 @@ use k8s_openapi::{
 };
 use quartet_client::about::{ACCOUNTS_FILE, EXPECTED_RESTORE_FILE, RESTORED_FILE};
 use quartet_client::admin::MemberClient;
+use quartet_client::backup::options::FILE as OPTIONS_FILE;
 use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
@@ -67,6 +69,7 @@ pub struct Seen {
     reports: Option<BTreeMap<u16, Report>>,
     /// The report of [`View::checker`].
     checks: Checks,
+    support: options::Support,
 }
 
 /// What follows from a [`View`], beside the changes to the plan.
@@ -129,6 +132,7 @@ impl Seen {
 pub fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
     settings::faults(view)
         .into_iter()
+        .chain(options::faults(view))
         .chain(schedule::fault(view))
         .chain(restore::faults(view, seen))
         .collect()
@@ -159,7 +163,9 @@ pub async fn start(ctx: &Context, members: &Members, (ordinal, start): &(u16, St
 /// Changes with the members' files. None if there are none.
 pub fn revision(members: &Members) -> Option<String> {
     let file = |name| value(members.secret.as_ref()?, name).map(|value| value.0);
-    let files = [BACKUP_FILE, RESTORE_FILE, ACCOUNTS_FILE, RESTORED_FILE, EXPECTED_RESTORE_FILE].map(file);
+    let files =
+        [BACKUP_FILE, RESTORE_FILE, OPTIONS_FILE, ACCOUNTS_FILE, RESTORED_FILE, EXPECTED_RESTORE_FILE]
+            .map(file);
     // With the token, the hash tells nothing about the keys.
     files.iter().any(Option::is_some).then(|| hash(files.into_iter().chain([file(TOKEN)]).flatten()))
 }

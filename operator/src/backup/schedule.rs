@@ -2,13 +2,17 @@
 
 use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
-use quartet_client::backup::{self, Checks, Start, Summary, Target};
+use quartet_client::backup::{self, Checks, Start, Summary, Target, options::ExtendedTarget};
 use quartet_crds::{
     common::{BackupAttempt, BackupStatus, StoredBackup},
     conditions::{MESSAGE_LENGTH, Observation, Reason, Type},
 };
 
-use super::{Decision, Seen, View, time};
+use super::{
+    Decision, Seen, View,
+    options::{self, Support},
+    time,
+};
 use crate::{members::pods::is_ready, reconcile::Fault, spec::faults};
 
 /// After the first failure. It doubles with each further one.
@@ -30,7 +34,7 @@ pub(super) fn fault(view: &View<'_>) -> Option<Fault> {
 pub(super) fn next(
     view: &View<'_>,
     seen: &Seen,
-    target: Option<&Result<Target, Fault>>,
+    target: Option<&Result<ExtendedTarget, Fault>>,
     now: Timestamp,
     decision: &mut Decision,
 ) {
@@ -38,11 +42,10 @@ pub(super) fn next(
         decision.status = BackupStatus { restore: decision.status.restore.take(), ..BackupStatus::default() };
         return;
     };
-    let target = match target {
+    let target = match usable(target, seen) {
         Ok(target) => target,
-        Err(fault) => {
-            decision.backed_up =
-                Some(Observation::new(Type::BackedUp, false, fault.reason, fault.to_string()));
+        Err((reason, message)) => {
+            decision.backed_up = Some(Observation::new(Type::BackedUp, false, reason, message));
             return;
         }
     };
@@ -79,6 +82,8 @@ pub(super) fn next(
     let archive = current().find_map(|(_, it)| it.archive.problem.clone());
     let failure = status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(error).or(archive);
     let problem = failure.map(|why| (Reason::BackupFailed, why)).or_else(|| problem(view, status, checks));
+    let problem =
+        problem.filter(|(reason, _)| *reason != Reason::ImageTooOld || seen.support != Support::All);
     let mut condition = condition(&spec.schedule, status, problem, now);
     if let Some(older) = checks.and_then(damage).filter(|_| condition.reason == Reason::BackupCurrent) {
         condition = Observation::new(
@@ -93,6 +98,15 @@ pub(super) fn next(
         decision.events.push((true, condition.reason.as_str(), condition.message.clone()));
     }
     decision.backed_up = Some(condition);
+}
+
+/// The error says why no backup can start.
+fn usable<'a>(
+    target: &'a Result<ExtendedTarget, Fault>,
+    seen: &Seen,
+) -> Result<&'a Target, (Reason, String)> {
+    let extended = target.as_ref().map_err(|fault| (fault.reason, fault.to_string()))?;
+    options::obstacle(extended, seen).map_or(Ok(&extended.target), |why| Err((Reason::ImageTooOld, why)))
 }
 
 /// A problem stays until the checker reports otherwise.

@@ -1,7 +1,10 @@
 //! Builds the members' files from the spec and its Secrets.
 
 use quartet_client::{
-    backup::{BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target},
+    backup::{
+        BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target,
+        options::{ExtendedTarget, OptionsFile, TargetOptions},
+    },
     security::CA,
 };
 use quartet_crds::{common::BackupBucket, conditions::Reason};
@@ -10,7 +13,7 @@ use reqwest::Url;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::{Seen, View, egress};
+use super::{OPTIONS_FILE, Seen, View, egress, options};
 use crate::{
     children::{
         hash,
@@ -27,14 +30,20 @@ use crate::{
 const UID_CHARS: usize = 8;
 
 /// None without `spec.backup`.
-pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<Target, Fault>> {
+pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<ExtendedTarget, Fault>> {
     let spec = view.spec.backup.as_ref()?;
-    Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| Target {
-        revision: hash([revision, spec.keep.to_string()]),
-        s3,
-        kind: view.kind.to_owned(),
-        cluster: view.folder(),
-        keep: u16::try_from(spec.keep).unwrap_or(u16::MAX),
+    let options = options::of(spec, view, seen);
+    let changed = (options != TargetOptions::default()).then(|| json!(options).to_string());
+
+    Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| {
+        let target = Target {
+            revision: hash([revision, spec.keep.to_string()].into_iter().chain(changed)),
+            s3,
+            kind: view.kind.to_owned(),
+            cluster: view.folder(),
+            keep: u16::try_from(spec.keep).unwrap_or(u16::MAX),
+        };
+        ExtendedTarget { target, options }
     }))
 }
 
@@ -89,8 +98,15 @@ pub(super) fn bucket(
         session_token: optional("AWS_SESSION_TOKEN")?,
         ca,
     };
+    let is_virtual = options::style(spec).virtual_host;
+    if is_virtual && Url::parse(&bucket.endpoint).is_ok_and(|url| url.domain().is_none()) {
+        let why = "has an IP address in AWS_ENDPOINT_URL, but addressing: virtualHost needs a host name";
+        return Err(wrong(Reason::SecretInvalid, why.into()));
+    }
+
     let metadata = secret.map(|it| it.metadata.clone()).unwrap_or_default();
-    let revision = format!("{bucket:?} {:?} {:?}", metadata.uid, metadata.resource_version);
+    let addressing = if is_virtual { " virtualHost" } else { "" };
+    let revision = format!("{bucket:?} {:?} {:?}{addressing}", metadata.uid, metadata.resource_version);
     Ok((bucket, revision))
 }
 
@@ -117,6 +133,11 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
             let message = "must be the name of a bucket: letters, digits, '.', '_' and '-'";
             found.push(fault(format!("{field}.s3.bucket"), Reason::SpecInvalid, message));
         }
+        if options::style(s3).virtual_host && s3.bucket.contains(|letter: char| letter.is_ascii_uppercase()) {
+            let message =
+                "must be in lower case with addressing: virtualHost, because it is part of a host name";
+            found.push(fault(format!("{field}.s3.bucket"), Reason::SpecInvalid, message));
+        }
         if !folders(&s3.prefix).all(is_plain) {
             let message =
                 "may contain letters, digits, '/', '_', '.' and '-'; no folder may begin with '.' or '-'";
@@ -134,16 +155,26 @@ fn folders(prefix: &str) -> impl Iterator<Item = &str> {
 pub(super) fn add<Call>(
     plan: &mut Plan<Call>,
     view: &View<'_>,
-    target: Option<Target>,
+    target: Option<ExtendedTarget>,
     restore: Option<Restore>,
 ) {
-    let buckets = target.iter().map(|it| &it.s3).chain(restore.iter().map(|it| &it.s3));
+    let buckets = target.iter().map(|it| &it.target.s3).chain(restore.iter().map(|it| &it.s3));
     let rules = egress::rules(view, &buckets.collect::<Vec<_>>());
     for child in plan.apply.iter_mut().filter(|_| !rules.is_empty()) {
         let Object::NetworkPolicy(policy) = &mut child.object else { continue };
         policy.spec.get_or_insert_default().egress.get_or_insert_default().extend(rules.clone());
     }
-    let files = [(BACKUP_FILE, target.map(|it| json!(it))), (RESTORE_FILE, restore.map(|it| json!(it)))];
+
+    let released = target.as_ref().and_then(ExtendedTarget::for_released);
+    let extended = OptionsFile {
+        backup: target.filter(|target| target.options != TargetOptions::default()),
+        restore: view.restore().map(|spec| options::style(&spec.s3)).unwrap_or_default(),
+    };
+    let files = [
+        (BACKUP_FILE, released.map(|it| json!(it))),
+        (RESTORE_FILE, restore.map(|it| json!(it))),
+        (OPTIONS_FILE, (extended != OptionsFile::default()).then(|| json!(extended))),
+    ];
     if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {
         let files =
             files.into_iter().filter_map(|(name, file)| Some((name.to_owned(), text(&file?.to_string()))));
@@ -158,8 +189,10 @@ impl View<'_> {
     }
 
     /// The last valid settings for backups. An adopted Secret has those of another resource.
-    pub(super) fn last_target(&self) -> Option<Target> {
-        self.live::<Target>(BACKUP_FILE).filter(|target| target.cluster == self.folder())
+    pub(super) fn last_target(&self) -> Option<ExtendedTarget> {
+        let extended = self.live::<OptionsFile>(OPTIONS_FILE).and_then(|file| file.backup);
+        let last = extended.or_else(|| self.live::<Target>(BACKUP_FILE).map(ExtendedTarget::from));
+        last.filter(|last| last.target.cluster == self.folder())
     }
 
     /// The file that the members have now.

@@ -1,5 +1,7 @@
 //! A resource, its members and its bucket, with random faults while time passes.
 
+mod options;
+
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
@@ -14,7 +16,7 @@ use quartet_crds::{
 };
 use serde_json::{Value, json};
 
-use super::{Decision, Seen, View, complete, faults};
+use super::{Decision, Seen, View, complete, faults, options::Support};
 use crate::{
     children::{
         Parent,
@@ -34,6 +36,7 @@ struct World {
     has_volumes: bool,
     report: Report,
     checks: Checks,
+    support: Support,
     problem: Option<(Reason, String)>,
     now: Timestamp,
 }
@@ -58,6 +61,7 @@ impl World {
             has_volumes: false,
             report: Report::default(),
             checks: Checks::default(),
+            support: Support::Unknown,
             problem: None,
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
         }
@@ -85,6 +89,7 @@ impl World {
             secrets: secrets.into(),
             reports: Some([(0, self.report.clone())].into()),
             checks: self.checks.clone(),
+            support: self.support.clone(),
         }
     }
 

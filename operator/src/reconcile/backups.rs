@@ -4,20 +4,31 @@ use futures::future;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use quartet_crds::conditions::{Reason, Status, Type};
+use quartet_crds::{
+    common::Compression,
+    conditions::{Reason, Status, Type},
+};
 
-use super::{Kind, common, members_of, status_of};
+use super::{Fault, Kind, common, members_of, status_of};
 use crate::{
     backup::{ANNOTATION, Decision, View, restored},
     children::Parent,
     kube::Context,
     members::observe::ask_all,
     plan::Plan,
+    spec::faults::fault,
 };
 
 /// None for a kind without backups, and while [`examine`] has work to do.
 pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<View<'a>> {
     recorded::<K>(obj, seen).filter(|view| !restored::is_unknown(view, &claims::<K>(obj, seen)))
+}
+
+pub(super) fn compression_fault<K: Kind>(obj: &K::Resource) -> Option<Fault> {
+    let compression = common::<K>(obj).backup.as_ref()?.compression?;
+    let message = "must be none or absent: only a GaleraCluster has this choice";
+    (compression != Compression::None && !K::COMPRESSES_BACKUPS)
+        .then(|| fault("spec.backup.compression", Reason::SpecInvalid, message))
 }
 
 /// Asks the members whether `spec.restore` has filled their volumes, if neither the status nor the claims tell.
@@ -43,7 +54,8 @@ fn recorded<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<
     let ((members, taker), status) = (K::backup_members(obj, seen)?, status_of::<K>(obj));
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
     let problem = conditions.find(|it| it["type"] == Type::BackedUp.as_str()).and_then(|condition| {
-        let reported = [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed];
+        let reported =
+            [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed, Reason::ImageTooOld];
         let reason = reported.into_iter().find(|it| condition["reason"] == it.as_str())?;
         Some((reason, condition["message"].as_str()?.to_owned()))
     });

@@ -13,6 +13,10 @@ use crate::{
 /// The fields that members apply, each with the first [level](quartet_client::about::About::level) that does. With `=`,
 /// only that value is meant. From level 2 on, members also report what they do not know of the additions.
 const FIELDS: &[(&str, u32)] = &[
+    ("backup.compression=zstd", 3),
+    ("backup.keepFor", 3),
+    ("backup.s3.addressing=virtualHost", 3),
+    ("backup.s3.serverSideEncryption", 3),
     ("cache.durableKeys", 1),
     ("cache.evictableKeys", 1),
     ("failover", 1),
@@ -23,8 +27,11 @@ const FIELDS: &[(&str, u32)] = &[
     ("moves.maxPause", 1),
     ("moves.preview", 1),
     ("recovery.replaceAfter", 3),
+    ("restore.s3.addressing=virtualHost", 3),
     ("users.access", 1),
     ("users.access=granted", 2),
+    ("users.alsoDatabases", 3),
+    ("users.monitor", 3),
     ("users.replication", 1),
 ];
 

@@ -1,5 +1,7 @@
 //! Members on a platform that is slow, has no DNS, or locks its bucket.
 
+mod backup_options;
+
 use std::fs;
 
 use jiff::{SignedDuration, Timestamp};

@@ -1,6 +1,7 @@
 //! Backups and restores of SyncClusters and StorageClusters, as separate processes.
 
 mod model;
+mod options;
 mod recovery;
 mod storage;
 mod sync;

@@ -1,6 +1,7 @@
 //! Backups with pgBackRest into a StorageCluster, and restores into new clusters.
 
 mod faults;
+mod options;
 #[cfg(feature = "long")]
 mod timeouts;
 

@@ -12,8 +12,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use crate::inventory::{self, Entry, State};
+use crate::inventory::{self, Entry, GOOD_MAX, State};
 use crate::parts::MANIFEST;
+use crate::retention::Retention;
 use crate::{Backups, Error, Folder, Reader, Source, catalog};
 
 /// Between two looks at the names of the backups.
@@ -22,6 +23,8 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Requests cost money. Each one of a full listing delays the next listing by this: 4,320 requests a day.
 const PAUSE_PER_REQUEST: Duration = Duration::from_secs(20);
 const DAMAGES_REPORTED_MAX: usize = 20;
+/// They go into the status of the resource, where each takes about 200 bytes.
+const BACKUPS_REPORTED_MAX: usize = 1000;
 
 /// Shared by the checker and the routes.
 #[derive(Default)]
@@ -134,16 +137,16 @@ impl Checker {
         let checked = self.check(&mut entries, progress).await;
         self.publish(&entries, listed_at);
         checked?;
-        let Some(target) = self.backups.target().filter(|_| is_responsible) else { return Ok(()) };
+        let Some(retention) = self.backups.retention().filter(|_| is_responsible) else { return Ok(()) };
         if let Ok(_turn) = self.turn.try_lock() {
-            let error = self.prune(&mut entries, target.keep, progress).await.err().map(|it| it.to_string());
+            let error = self.prune(&mut entries, retention, progress).await.err().map(|it| it.to_string());
             if error.is_some() {
                 tracing::warn!(error, "cannot remove old backups");
             }
             self.board.send_modify(|board| board.checks.retention_error = error);
             self.publish(&entries, listed_at);
         }
-        self.start_verification(&entries, target.keep, progress);
+        self.start_verification(&entries, retention, progress);
         Ok(())
     }
 
@@ -173,10 +176,21 @@ impl Checker {
         checked
     }
 
-    async fn prune(&self, entries: &mut Vec<Entry>, keep: u16, progress: &mut Progress) -> Result<(), Error> {
-        let expired = inventory::expired(entries, keep);
-        inventory::prune(&self.cluster, entries, keep).await?;
+    async fn prune(
+        &self,
+        entries: &mut Vec<Entry>,
+        retention: Retention,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
+        let expired = retention.expired(entries);
+        retention.prune(&self.cluster, entries).await?;
         progress.names.retain(|name| !expired.contains(name));
+        if entries.iter().filter_map(Entry::good).count() >= GOOD_MAX {
+            return Err(Error::new(format!(
+                "only the newest {GOOD_MAX} are read, and all of them are kept. Shorten spec.backup.keepFor"
+            )));
+        }
+
         let kept: Vec<_> = entries.iter().filter_map(Entry::backup).map(|it| it.manifest().clone()).collect();
         let names: Vec<_> = kept.iter().map(|it| it.summary.name.clone()).collect();
         if !kept.is_empty() && names != progress.pruned && catalog::are_all(&self.cluster, &kept).await? {
@@ -186,34 +200,42 @@ impl Checker {
         Ok(())
     }
 
-    /// The newest first, so that retention goes on if backups come faster than they are read.
-    fn start_verification(&self, entries: &[Entry], keep: u16, progress: &mut Progress) {
-        let good = || entries.iter().filter_map(Entry::good).map(|backup| backup.through(self.paced.clone()));
-        let waiting: Vec<_> = good().take(keep.max(1).into()).filter(|it| it.verified().is_none()).collect();
+    fn start_verification(&self, entries: &[Entry], retention: Retention, progress: &mut Progress) {
+        let paced = |backup: &Reader| backup.through(self.paced.clone());
+        let waiting: Vec<_> = retention.unverified(entries).into_iter().map(paced).collect();
         if waiting.is_empty() {
             progress.unverified = None;
         } else if progress.verification.is_empty()
             && progress.unverified.as_ref().is_none_or(|(_, again)| *again <= Instant::now())
         {
-            let verified = good().find(|backup| backup.verified().is_some());
+            let verified =
+                entries.iter().filter_map(Entry::good).find(|it| it.verified().is_some()).map(paced);
             progress.verification.spawn(verify(Arc::clone(&self.source), waiting, verified));
         }
     }
 
     fn publish(&self, entries: &[Entry], listed_at: Timestamp) {
-        let backups =
-            entries.iter().filter_map(Entry::good).map(|it| it.manifest().summary.clone()).collect();
-        let verified = |entry: &Entry| Some((entry.name.clone(), entry.good()?.verified()?));
+        let good = reported(entries.iter().filter_map(Entry::good).collect());
+        let backups = good.iter().map(|it| it.manifest().summary.clone()).collect();
+        let verified = |backup: &&Reader| Some((backup.manifest().summary.name.clone(), backup.verified()?));
         let damage = |entry: &Entry| match &entry.state {
             State::Damaged(why, _) => Some((entry.name.clone(), why.clone())),
             _ => None,
         };
         self.board.send_modify(|board| {
             board.catalog = Some(Catalog { listed_at, backups });
-            board.checks.verified = entries.iter().filter_map(verified).collect();
+            board.checks.verified = good.iter().filter_map(verified).collect();
             board.checks.damaged = entries.iter().filter_map(damage).take(DAMAGES_REPORTED_MAX).collect();
         });
     }
+}
+
+/// The newest ones, and the oldest, which shows how far back a restore can go.
+fn reported<T>(mut backups: Vec<T>) -> Vec<T> {
+    if backups.len() > BACKUPS_REPORTED_MAX {
+        backups.drain(BACKUPS_REPORTED_MAX - 1..backups.len() - 1);
+    }
+    backups
 }
 
 /// Records each result in the bucket. A failure comes with the time for the next attempt.
@@ -244,4 +266,15 @@ async fn verify(
         verified = read.is_ok().then_some(backup).or(verified);
     }
     failure.map_or(Ok(()), |error| Err((error, Instant::now() + RETRY_INTERVAL.max(began.elapsed()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_too_many_backups_the_newest_and_the_oldest_are_reported() {
+        assert!(reported((0..1000).collect()).into_iter().eq(0..1000));
+        assert!(reported((0..5000).collect()).into_iter().eq((0..999).chain([4999])));
+    }
 }

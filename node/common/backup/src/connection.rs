@@ -17,10 +17,12 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, StaticCredentialProvider};
 use quartet_client::backup::TRYING_AGAIN;
+use quartet_client::backup::options::RequestStyle;
 use reqwest::Certificate;
 use tokio::time::Instant;
 
 use crate::environment::Environment;
+use crate::style::Styler;
 use crate::{Backups, Bucket, Error};
 
 /// Also limits the upload of one object, because the answer follows it.
@@ -49,7 +51,7 @@ const TRANSIENT: [&str; 10] = [
 const REVOKED: [&str; 4] = ["InvalidAccessKeyId", "InvalidToken", "InvalidTokenId", "SignatureDoesNotMatch"];
 
 /// A member's settings, and which of their buckets is meant.
-pub(crate) type Followed = (Backups, fn(&Backups) -> Option<Bucket>);
+pub(crate) type Followed = (Backups, fn(&Backups) -> Option<(Bucket, RequestStyle)>);
 
 #[derive(Clone)]
 pub(crate) struct Connection {
@@ -62,6 +64,7 @@ pub(crate) struct Connection {
 #[derive(Clone)]
 struct Access {
     s3: Bucket,
+    styler: Styler,
     credentials: AwsCredentialProvider,
     http: HttpClient,
     has_worked: bool,
@@ -84,10 +87,11 @@ pub(crate) fn is_same_place(one: &Bucket, other: &Bucket) -> bool {
 impl Connection {
     pub(crate) fn new(
         s3: &Bucket,
+        style: RequestStyle,
         followed: Option<Followed>,
         environment: Arc<Environment>,
     ) -> Result<Self, Error> {
-        let access = Arc::new(Mutex::new(Access::new(s3.clone(), &environment)?));
+        let access = Arc::new(Mutex::new(Access::new(s3.clone(), style, &environment)?));
         Ok(Self { followed, environment, access, answers: tokio::sync::watch::Sender::new(0) })
     }
 
@@ -121,7 +125,7 @@ impl Connection {
             attempts += 1;
             let settings = self.settings();
             let retry_time = if settings.is_some() { RETRY_TIME } else { SHORT_RETRY_TIME };
-            let is_replaced = settings.is_some_and(|s3| s3 != access.s3);
+            let is_replaced = settings.is_some_and(|settings| !access.has(&settings));
             if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > retry_time) {
                 return Err(Error::new(why));
             }
@@ -136,16 +140,16 @@ impl Connection {
     }
 
     /// None if they name another place now: its key must not be sent here.
-    fn settings(&self) -> Option<Bucket> {
+    fn settings(&self) -> Option<(Bucket, RequestStyle)> {
         let (backups, bucket) = self.followed.as_ref()?;
-        bucket(backups).filter(|s3| is_same_place(s3, &self.access().s3))
+        bucket(backups).filter(|(s3, _)| is_same_place(s3, &self.access().s3))
     }
 
     fn current(&self) -> Result<Access, Error> {
         let settings = self.settings();
         let mut access = self.access();
-        if let Some(s3) = settings.filter(|s3| *s3 != access.s3) {
-            *access = Access::new(s3, &self.environment)?;
+        if let Some((s3, style)) = settings.filter(|settings| !access.has(settings)) {
+            *access = Access::new(s3, style, &self.environment)?;
         }
         Ok(access.clone())
     }
@@ -156,18 +160,20 @@ impl Connection {
 }
 
 impl Access {
-    fn new(s3: Bucket, environment: &Environment) -> Result<Self, Error> {
+    fn new(s3: Bucket, style: RequestStyle, environment: &Environment) -> Result<Self, Error> {
         let words = [&s3.bucket, &s3.region, &s3.access_key_id].into_iter().chain(&s3.session_token);
         if !are_visible(words) {
             return Err(Error::new(
                 "bucket, region, key ID and token may contain only visible ASCII characters",
             ));
         }
+        let styler = Styler::new(&s3, style)?;
         let cas = match &s3.ca {
             Some(ca) => Certificate::from_pem_bundle(ca.as_bytes()),
             None => public_cas().map(Certificate::from_der).collect(),
         };
         let http = environment.http(&s3.endpoint)?.read_timeout(READ_TIMEOUT).timeout(RETRY_TIME);
+        let http = styler.resolving(http);
         let http = cas.and_then(|cas| http.tls_certs_only(cas).build());
         let http = http.map_err(|error| Error::caused(format!("cannot use {s3:?}"), &error))?;
         let credentials = if s3.access_key_id.is_empty() && s3.secret_access_key.is_empty() {
@@ -177,7 +183,11 @@ impl Access {
                 s3.clone();
             Arc::new(StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token }))
         };
-        Ok(Self { s3, credentials, http: HttpClient::new(http), has_worked: false })
+        Ok(Self { s3, styler, credentials, http: HttpClient::new(http), has_worked: false })
+    }
+
+    fn has(&self, (s3, style): &(Bucket, RequestStyle)) -> bool {
+        self.s3 == *s3 && self.styler.style == *style
     }
 
     async fn credential(&self) -> Result<Arc<AwsCredential>, String> {
@@ -191,6 +201,7 @@ impl Access {
             why: format!("cannot get the credentials of the cloud role: {why}"),
             is_transient: true,
         })?;
+        self.styler.apply(&mut request).map_err(|why| Failure { why, is_transient: false })?;
         AwsAuthorizer::new(&credential, "s3", &self.s3.region)
             .try_authorize(&mut request, Some(sha256))
             .map_err(|error| Failure { why: root_cause(&error), is_transient: false })?;
@@ -265,7 +276,8 @@ fn with_advice(error: String) -> String {
     } else if error.contains("UnknownIssuer") {
         "Put the CA of the bucket's certificate into the key ca.crt of the bucket's Secret"
     } else if error.contains("not valid for name") {
-        "The certificate's subjectAltName must have the host of AWS_ENDPOINT_URL"
+        "The certificate's subjectAltName must have the host of AWS_ENDPOINT_URL. With addressing: virtualHost, that \
+         name begins with the bucket"
     } else if error.contains("InvalidContentType") {
         "This port does not use TLS. Check the port of AWS_ENDPOINT_URL, or begin it with http://"
     } else {

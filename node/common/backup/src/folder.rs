@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use quartet_client::backup::options::RequestStyle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -45,20 +46,22 @@ pub struct Object {
 }
 
 impl Folder {
-    /// The folder of the bucket's prefix. Makes no request. Later ones are repeated for 15 s; see [`crate::Backups::open`].
+    /// The folder of the bucket's prefix. Makes no request. Later ones use path style and no encryption header, and are
+    /// repeated for 15 s. Members use [`crate::Backups::open`].
     pub fn open(s3: &Bucket) -> Result<Self, Error> {
-        Self::connect(s3, None, Environment::of_process())
+        Self::connect(s3, RequestStyle::default(), None, Environment::of_process())
     }
 
     pub(crate) fn connect(
         s3: &Bucket,
+        style: RequestStyle,
         followed: Option<Followed>,
         environment: Arc<Environment>,
     ) -> Result<Self, Error> {
         let unusable =
             |error: &(dyn std::error::Error + 'static)| Error::caused(format!("cannot use {s3:?}"), error);
         let endpoint = reqwest::Url::parse(&s3.endpoint).map_err(|error| unusable(&error))?;
-        let connection = Connection::new(s3, followed, environment)?;
+        let connection = Connection::new(s3, style, followed, environment)?;
         let answers = connection.answers.clone();
         // The connection signs and repeats. With a key, object_store sets up no other source of credentials.
         let builder = AmazonS3Builder::new()

@@ -1,12 +1,12 @@
-//! The state of each backup in a cluster's folder, and which of them retention removes.
+//! The state of each backup in a cluster's folder.
 
 use futures::TryStreamExt;
 
-use crate::parts::{MANIFEST, STARTED, VERIFIED};
+use crate::parts::{MANIFEST, VERIFIED};
 use crate::{Error, Folder, Reader};
 
-/// Above the highest `keep`. There are more only while deletions are refused.
-const GOOD_MAX: usize = 250;
+/// Older backups are left out. One every hour for a year is below this.
+pub(crate) const GOOD_MAX: usize = 10_000;
 
 pub(crate) struct Entry {
     pub(crate) name: String,
@@ -54,41 +54,6 @@ async fn state(cluster: &Folder, name: &str) -> Result<State, Error> {
     }
     let was_complete = has(MANIFEST) || has(VERIFIED);
     Ok(if was_complete { State::Damaged(error.to_string(), None) } else { State::Incomplete })
-}
-
-/// The names to remove, newest first: all after `keep` verified backups, incomplete ones that were overtaken, and of
-/// those that are marked as damaged all but the newest few.
-pub(crate) fn expired(entries: &[Entry], keep: u16) -> Vec<String> {
-    let (mut verified, mut marked, mut is_overtaken) = (0, 0, false);
-    let is_expired = |entry: &&Entry| {
-        is_overtaken |= entry.backup().is_some();
-        match &entry.state {
-            _ if verified >= keep.max(1) => true,
-            State::Incomplete => is_overtaken,
-            State::Damaged(_, Some(backup)) if backup.damage().is_some() => {
-                marked += 1;
-                // From two, the operator sees that a repetition has not helped.
-                marked > usize::from(keep.max(2))
-            }
-            State::Damaged(..) => false,
-            State::Good(backup) => {
-                verified += u16::from(backup.verified().is_some());
-                false
-            }
-        }
-    };
-    entries.iter().filter(is_expired).map(|entry| entry.name.clone()).collect()
-}
-
-/// Removes the [`expired`] backups from the bucket and from `entries`, oldest first.
-pub(crate) async fn prune(cluster: &Folder, entries: &mut Vec<Entry>, keep: u16) -> Result<(), Error> {
-    for name in expired(entries, keep).iter().rev() {
-        // From here on the backup is incomplete, even if a member is still writing it.
-        cluster.child(name).delete(vec![STARTED.into()]).await?;
-        entries.retain(|entry| entry.name != *name);
-        cluster.child(name).clear().await?;
-    }
-    Ok(())
 }
 
 impl Entry {

@@ -30,8 +30,10 @@ mod environment;
 mod folder;
 mod inventory;
 mod parts;
+mod retention;
 mod role;
 mod settings;
+mod style;
 #[cfg(test)]
 mod tests;
 

@@ -39,14 +39,26 @@ pub struct Manifest {
     pub summary: Summary,
     /// What the kind's [`crate::Source::back_up`] returned.
     pub details: Value,
-    parts: BTreeMap<String, Vec<Piece>>,
+    parts: Parts,
 }
+
+/// Shared by the clones of a manifest: retention holds those of all backups, with 130,000 pieces for each TiB.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PiecesByPart", into = "PiecesByPart")]
+struct Parts(Arc<PiecesByPart>);
+
+type PiecesByPart = BTreeMap<String, Vec<Piece>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Piece {
     bytes: u64,
-    sha256: String,
+    sha256: Checksum,
 }
+
+/// Stored in hexadecimal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+struct Checksum([u8; 32]);
 
 pub struct Writer {
     cluster: Folder,
@@ -74,7 +86,7 @@ impl Writer {
         }
         folder.put(STARTED, format!("{started_at}\n")).await?;
         let summary = Summary { name: name.into(), started_at, completed_at: started_at, bytes: 0 };
-        let (kind, details, parts) = (kind.into(), Value::Null, BTreeMap::new());
+        let (kind, details, parts) = (kind.into(), Value::Null, Parts::default());
         Ok(Self { cluster, manifest: Manifest { format: FORMAT, kind, summary, details, parts } })
     }
 
@@ -131,7 +143,7 @@ impl Writer {
             });
             self.add_bytes(bytes);
         }
-        self.manifest.parts.insert(name.into(), pieces.into_values().collect());
+        Arc::make_mut(&mut self.manifest.parts.0).insert(name.into(), pieces.into_values().collect());
         Ok(())
     }
 
@@ -168,7 +180,7 @@ impl Reader {
         // An empty listing must not pass as proof that the pieces are gone.
         let unlisted = || Error::new(format!("the listing of {folder} lacks {MANIFEST}, which exists"));
         let stored_at = objects.get(MANIFEST).ok_or_else(unlisted)?.modified;
-        let pieces = manifest.parts.iter().flat_map(|(part, pieces)| {
+        let pieces = manifest.parts.0.iter().flat_map(|(part, pieces)| {
             pieces.iter().enumerate().map(|(number, piece)| (key(part, number), Some(piece.bytes)))
         });
         for (key, wanted) in pieces.chain([(STARTED.to_owned(), None)]) {
@@ -212,7 +224,7 @@ impl Reader {
     pub async fn part(&self, name: &str, mut into: impl AsyncWrite + Unpin + Send) -> Result<(), Error> {
         let folder = self.folder();
         let pieces =
-            self.manifest.parts.get(name).ok_or_else(|| Error::Missing(folder.child(name).to_string()))?;
+            self.manifest.parts.0.get(name).ok_or_else(|| Error::Missing(folder.child(name).to_string()))?;
         let download = |(number, piece): (usize, Piece)| {
             // A task, so that the connection is read while `into` is slow.
             tokio::spawn(piece.read(folder.clone(), key(name, number)))
@@ -232,7 +244,7 @@ impl Reader {
 
     /// Checks the pieces that no earlier attempt has checked, one at a time.
     pub(crate) async fn read_back(&self) -> Result<(), Error> {
-        for (part, pieces) in &self.manifest.parts {
+        for (part, pieces) in &*self.manifest.parts.0 {
             let mut bookmark = self.bookmark(&format!("parts/{part}")).await?;
             for (number, piece) in pieces.iter().enumerate() {
                 let key = key(part, number);
@@ -288,7 +300,36 @@ impl Manifest {
     }
 
     pub fn part_bytes(&self, name: &str) -> u64 {
-        self.parts.get(name).into_iter().flatten().map(|piece| piece.bytes).sum()
+        self.parts.0.get(name).into_iter().flatten().map(|piece| piece.bytes).sum()
+    }
+}
+
+impl From<PiecesByPart> for Parts {
+    fn from(mut parts: PiecesByPart) -> Self {
+        parts.values_mut().for_each(Vec::shrink_to_fit);
+        Self(Arc::new(parts))
+    }
+}
+
+impl From<Parts> for PiecesByPart {
+    fn from(parts: Parts) -> Self {
+        Arc::unwrap_or_clone(parts.0)
+    }
+}
+
+impl TryFrom<String> for Checksum {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
+        bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or("not a SHA-256")
+    }
+}
+
+impl From<Checksum> for String {
+    fn from(checksum: Checksum) -> Self {
+        format!("{:x}", sha2::digest::Output::<Sha256>::from(checksum.0))
     }
 }
 
@@ -311,8 +352,8 @@ fn seal(line: &str) -> String {
     json!({"sha256": format!("{:x}", Sha256::digest(line))}).to_string()
 }
 
-async fn checksum(content: Bytes) -> Result<String, Error> {
-    tokio::task::spawn_blocking(move || format!("{:x}", Sha256::digest(content))).await.map_err(interrupted)
+async fn checksum(content: Bytes) -> Result<Checksum, Error> {
+    tokio::task::spawn_blocking(move || Checksum(Sha256::digest(content).into())).await.map_err(interrupted)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]

@@ -1,16 +1,19 @@
-//! The files `backup.json` and `restore.json` of a member, and its restore.
+//! A member's files of settings for backups, and its restore.
 
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use quartet_client::backup::options::{self, ExtendedTarget, OptionsFile, RequestStyle};
 use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
 use quartet_supervise::files::{self, FileError};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use crate::connection::is_same_place;
 use crate::environment::Environment;
+use crate::retention::Retention;
 use crate::{Bucket, Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -19,52 +22,57 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// Cheap to clone. The default has no settings.
 #[derive(Clone)]
 pub struct Backups {
-    files: watch::Receiver<(Option<Target>, Option<Restore>)>,
+    files: watch::Receiver<Files>,
     restore_error: Arc<Mutex<Option<String>>>,
     /// Why a request is being repeated.
     retry: Arc<Mutex<Weak<String>>>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Files {
+    backup: Option<ExtendedTarget>,
+    restore: Option<Restore>,
+    restore_style: RequestStyle,
+}
+
 impl Backups {
-    /// Reads the files in this folder now, and then every second. Both may be missing.
+    /// Reads the files in this folder now, and then every second. All may be missing.
     pub fn follow(folder: &Path) -> Result<Self, FileError> {
-        let (target, restore) = (folder.join(BACKUP_FILE), folder.join(RESTORE_FILE));
-        let files = files::follow(move || {
-            let (mut target, mut restore) = (optional::<Target>(&target)?, optional::<Restore>(&restore)?);
-            for s3 in target.iter_mut().map(|it| &mut it.s3).chain(restore.iter_mut().map(|it| &mut it.s3)) {
-                Environment::of_process().complete(s3);
-            }
-            Ok((target, restore))
-        })?;
+        let folder = folder.to_owned();
+        let files = files::follow(move || Files::read(&folder))?;
         Ok(Self { files, restore_error: Arc::default(), retry: Arc::default() })
     }
 
     pub fn target(&self) -> Option<Target> {
-        self.files.borrow().0.clone()
+        self.files.borrow().backup.as_ref().map(|backup| backup.target.clone())
+    }
+
+    /// Whether a backup that starts now is to be compressed.
+    pub fn compresses(&self) -> bool {
+        self.files.borrow().backup.as_ref().is_some_and(|backup| backup.options.zstd)
     }
 
     /// While there is one, the member must not create an empty cluster.
     pub fn restore(&self) -> Option<Restore> {
-        self.files.borrow().1.clone()
+        self.files.borrow().restore.clone()
     }
 
     /// The prefix of [`Self::target`]. While the settings name this place, each request is repeated for 5 minutes, with
     /// their current key.
     pub fn open(&self, s3: &Bucket) -> Result<Folder, Error> {
-        Folder::connect(
-            s3,
-            Some((self.clone(), |backups| backups.target().map(|it| it.s3))),
-            Environment::of_process(),
-        )
+        let style = self.target_style(s3)?;
+        Folder::connect(s3, style, Some((self.clone(), Self::target_bucket)), Environment::of_process())
+    }
+
+    /// Like [`Self::open`], but a request is repeated for only 15 s, and later settings have no effect.
+    pub fn open_briefly(&self, s3: &Bucket) -> Result<Folder, Error> {
+        Folder::connect(s3, self.target_style(s3)?, None, Environment::of_process())
     }
 
     /// Like [`Self::open`], for [`Self::restore`].
     pub fn open_restore(&self, s3: &Bucket) -> Result<Folder, Error> {
-        Folder::connect(
-            s3,
-            Some((self.clone(), |backups| backups.restore().map(|it| it.s3))),
-            Environment::of_process(),
-        )
+        let style = self.files.borrow().restore_style.clone();
+        Folder::connect(s3, style, Some((self.clone(), Self::restore_bucket)), Environment::of_process())
     }
 
     /// Waits for a change since the last call.
@@ -124,6 +132,45 @@ impl Backups {
     pub(crate) fn retry(&self) -> Option<String> {
         self.retry.lock().unwrap_or_else(PoisonError::into_inner).upgrade().as_deref().cloned()
     }
+
+    pub(crate) fn retention(&self) -> Option<Retention> {
+        let ExtendedTarget { target, options } = self.files.borrow().backup.clone()?;
+        let keep_for = options.keep_for_seconds.map(Duration::from_secs);
+        Some(Retention::new(target.keep, keep_for, jiff::Timestamp::now()))
+    }
+
+    /// Fails if the settings name another place by now: nobody knows then whether uploads to `s3` need a header.
+    fn target_style(&self, s3: &Bucket) -> Result<RequestStyle, Error> {
+        let current = self.target_bucket().filter(|(current, _)| is_same_place(current, s3));
+        current.map(|(_, style)| style).ok_or_else(|| Error::new("spec.backup.s3 has changed"))
+    }
+
+    fn target_bucket(&self) -> Option<(Bucket, RequestStyle)> {
+        let ExtendedTarget { target, options } = self.files.borrow().backup.clone()?;
+        Some((target.s3, options.requests))
+    }
+
+    fn restore_bucket(&self) -> Option<(Bucket, RequestStyle)> {
+        let files = self.files.borrow();
+        Some((files.restore.as_ref()?.s3.clone(), files.restore_style.clone()))
+    }
+}
+
+impl Files {
+    fn read(folder: &Path) -> Result<Self, FileError> {
+        let options: OptionsFile = optional(&folder.join(options::FILE))?.unwrap_or_default();
+        let mut backup = match options.backup {
+            Some(backup) => Some(backup),
+            None => optional::<Target>(&folder.join(BACKUP_FILE))?.map(ExtendedTarget::from),
+        };
+        let mut restore = optional::<Restore>(&folder.join(RESTORE_FILE))?;
+
+        let buckets = backup.iter_mut().map(|backup| &mut backup.target.s3);
+        for s3 in buckets.chain(restore.iter_mut().map(|restore| &mut restore.s3)) {
+            Environment::of_process().complete(s3);
+        }
+        Ok(Self { backup, restore, restore_style: options.restore })
+    }
 }
 
 fn optional<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
@@ -135,7 +182,11 @@ fn optional<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
 
 impl Default for Backups {
     fn default() -> Self {
-        Self { files: watch::channel((None, None)).1, restore_error: Arc::default(), retry: Arc::default() }
+        Self {
+            files: watch::channel(Files::default()).1,
+            restore_error: Arc::default(),
+            retry: Arc::default(),
+        }
     }
 }
 

@@ -1,3 +1,4 @@
+mod retention;
 mod role;
 
 use std::collections::BTreeMap;
@@ -7,11 +8,12 @@ use jiff::Timestamp;
 use quartet_client::backup::{self, LATEST};
 use serde_json::json;
 
+use crate::retention::Retention;
 use crate::{Bucket, Error, Folder, Reader, Restore, Source, Writer, agent, catalog, inventory};
 
 async fn prune(cluster: &Folder, keep: u16) {
     let mut entries = inventory::take(cluster, &catalog::names(cluster).await.unwrap()).await.unwrap();
-    inventory::prune(cluster, &mut entries, keep).await.unwrap();
+    Retention::new(keep, None, Timestamp::now()).prune(cluster, &mut entries).await.unwrap();
 }
 
 fn name(cluster: &str, second: i64) -> String {

@@ -1,5 +1,7 @@
 //! Backups of all kinds: the members' settings, and `/v1/backups` on the authenticated port.
 
+pub mod options;
+
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -6,6 +6,7 @@ pub(crate) mod program;
 mod pump;
 mod restore;
 mod spool;
+mod zstd;
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ use pump::Urgency;
 
 const PROGRAM: &str = "mariadb-backup";
 const PART: &str = "mbstream";
+/// Replaces [`PART`] in a compressed backup. An earlier release can list and verify such a backup, but not restore it.
+const COMPRESSED_PART: &str = "mbstream.zst";
 
 /// The data of this member.
 pub(crate) struct Databases {
@@ -61,6 +64,9 @@ struct Details {
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sequences: Vec<Reservation>,
+    /// The size of the stream, if the backup is compressed.
+    #[serde(default, rename = "uncompressedBytes", skip_serializing_if = "Option::is_none")]
+    uncompressed_bytes: Option<u64>,
 }
 
 #[async_trait]
@@ -83,8 +89,16 @@ impl Source for Databases {
                 pump::pump(output, to, &volume.temporary(), || volume.room(), || self.urgency()).await;
             pumped.map_err(|error| failed(&error))
         };
+        let uploading = async {
+            if self.options.backups.compresses() {
+                zstd::write_part(&self.children, backup, COMPRESSED_PART, from).await.map(Some)
+            } else {
+                backup.part(PART, from).await.map(|()| None)
+            }
+        };
         // The first error drops the program, and the server releases its locks.
-        let ((position, place), (), ()) = tokio::try_join!(program.wait(), pumping, backup.part(PART, from))?;
+        let ((position, place), (), uncompressed_bytes) =
+            tokio::try_join!(program.wait(), pumping, uploading)?;
         let mut point = None;
         if let Some((archiver, place)) = self.archiver.as_ref().zip(place) {
             // A backup without a restore point is still usable. The writer reports that no archive follows it.
@@ -93,7 +107,7 @@ impl Source for Databases {
                 completed.inspect_err(|error| tracing::warn!(%error, "the backup has no restore point")).ok();
         }
         let sequences = self.members.all_reservations().await;
-        Ok(json!(Details { version, position, point, origin, sequences }))
+        Ok(json!(Details { version, position, point, origin, sequences, uncompressed_bytes }))
     }
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::archive::{Replay, Store};
 use super::program::Program;
-use super::{Details, PART, PROGRAM, details, failed};
+use super::{COMPRESSED_PART, Details, PART, PROGRAM, details, failed, zstd};
 use crate::options::Options;
 use crate::schema::restored;
 use crate::server::installed::Version;
@@ -34,14 +34,15 @@ pub(crate) async fn restore(
 ) -> Position {
     let attempt = |backup: Reader, chosen: Chosen| async move {
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
-        let Details { version, position, point, sequences, .. } = details(backup.manifest(), version)?;
+        let Details { version, position, point, sequences, uncompressed_bytes, .. } =
+            details(backup.manifest(), version)?;
         let mut reserved = Reservations::default();
         reserved.add(sequences);
         tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");
         on_volume(volume, |volume| volume.note_restored(Restored::Partly).and_then(|()| volume.clear()))
             .await?;
-        check_room(volume, options, &backup)?;
-        download(children, &backup, volume.data()).await?;
+        check_room(volume, options, uncompressed_bytes.unwrap_or(backup.manifest().part_bytes(PART)))?;
+        download(children, &backup, uncompressed_bytes.is_some(), volume.data()).await?;
         prepare(children, volume.data()).await?;
         if let Some(until) = chosen.point {
             let unknown = || Error::new(format!("{until} is no restore point of this backup"));
@@ -75,8 +76,8 @@ async fn on_volume(
     done.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }
 
-fn check_room(volume: &Volume, options: &Options, backup: &Reader) -> Result<(), Error> {
-    let needed = backup.manifest().part_bytes(PART) + options.gcache_bytes + SERVER_FILES_BYTES;
+fn check_room(volume: &Volume, options: &Options, stream_bytes: u64) -> Result<(), Error> {
+    let needed = stream_bytes + options.gcache_bytes + SERVER_FILES_BYTES;
     let (free, _) = volume.room().map_err(|error| Error::caused("cannot measure the volume", &error))?;
     if free >= needed {
         return Ok(());
@@ -87,12 +88,24 @@ fn check_room(volume: &Volume, options: &Options, backup: &Reader) -> Result<(),
     )))
 }
 
-async fn download(children: &Children, backup: &Reader, data: &Path) -> Result<(), Error> {
+async fn download(
+    children: &Children,
+    backup: &Reader,
+    is_compressed: bool,
+    data: &Path,
+) -> Result<(), Error> {
     let mut command = Command::new("mbstream");
     command.arg("--extract").arg("--directory").arg(data).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut program = Program::spawn(children, &mut command)?;
     let input = program.child.stdin.take().ok_or_else(|| Error::new("mbstream has no input"))?;
-    match tokio::join!(backup.part(PART, input), program.wait()) {
+    let downloading = async {
+        if is_compressed {
+            zstd::read_part(children, backup, COMPRESSED_PART, input).await
+        } else {
+            backup.part(PART, input).await
+        }
+    };
+    match tokio::join!(downloading, program.wait()) {
         // Either one may have caused the other.
         (Err(Error::Failed(first)), Err(second)) => Err(Error::new(format!("{first}; {second}"))),
         (downloaded, extracted) => downloaded.and(extracted.map(drop)),

@@ -55,6 +55,7 @@ pub async fn prepare<K: Kind>(
     let mut secrets = secrets_of::<K>(ctx, &obj, &seen).await?;
     faults.extend(K::secured(&obj, &seen).iter().flat_map(|secured| security::faults(secured, &secrets.0)));
     faults.extend(backups::view::<K>(&obj, &seen).iter().flat_map(|view| backup::faults(view, &secrets.1)));
+    faults.extend(backups::compression_fault::<K>(&obj));
     faults.extend(updates::faults(common::<K>(&obj)));
     let (mut decided, mut changes_pods, mut in_effect) = (None, false, common::<K>(&obj).clone());
     match K::validate(&obj, &seen, &inputs) {
@@ -211,6 +212,7 @@ async fn whole_plan<K: Kind>(
     };
     Box::pin(copies::admit_account(ctx, &mut plan, &view)).await?;
     buckets.ask(ctx, &view, &plan).await;
+    Box::pin(buckets.ask_support(ctx, &view, &members_of::<K>(obj, seen))).await;
     let decision = backup::complete(&mut plan, &view, buckets, inputs.now);
     backup::restored::record(&mut plan, &view, &backups::claims::<K>(obj, seen));
     Ok((plan, Some(decision)))

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use jiff::{SignedDuration, Timestamp};
+use quartet_client::backup::options::RequestStyle;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
@@ -66,7 +67,7 @@ fn open(environment: &Arc<Environment>, key: &str) -> Result<Folder, Error> {
     let mut s3 = Bucket { bucket: "backups".into(), access_key_id: key.into(), ..Bucket::default() };
     environment.complete(&mut s3);
     assert!(s3.endpoint.contains("://127.0.0.1:"));
-    Folder::connect(&s3, None, Arc::clone(environment))
+    Folder::connect(&s3, RequestStyle::default(), None, Arc::clone(environment))
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use axum::{Json, Router};
 pub(crate) use push::failed;
 use quartet_archive::store::Store;
 use quartet_archive::{Base, Job, PATH, Report, Task, location};
-use quartet_backup::{Error, Folder, Target};
+use quartet_backup::{Error, Target};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 use quartet_topology::message::Role;
@@ -94,7 +94,7 @@ impl Archiver {
                     .unwrap_or_else(|| target.clone());
                 let push = async {
                     // Gives up soon, so that an outage is reported.
-                    let cluster = Folder::open(&target.s3)?.child(&target.cluster);
+                    let cluster = self.options.backups.open_briefly(&target.s3)?.child(&target.cluster);
                     self.push(&Repository::open(self.instance.clone(), &target.s3, &cluster).await?, &cluster)
                         .await
                 };

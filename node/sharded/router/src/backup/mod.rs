@@ -132,7 +132,7 @@ impl Coordinator {
         if self.state().location != location(target) {
             *self.state() = State { location: location(target), ..State::default() };
         }
-        let cluster = Folder::open(&target.s3)?.child(&target.cluster);
+        let cluster = self.options.backups.open_briefly(&target.s3)?.child(&target.cluster);
         // Also before the first success, so that a router that starts during an outage reports it.
         self.state().checked.get_or_insert_with(Instant::now);
         let archives = self.archives(&location(target)).await?;

@@ -1,0 +1,118 @@
+//! `keepFor`, `compression` and the style of requests, while members of several versions come and go.
+
+use jiff::SignedDuration;
+use quartet_client::backup::{
+    BACKUP_FILE, Catalog, RESTORE_FILE, Restore, Target,
+    options::{FILE, OptionsFile},
+};
+use quartet_crds::conditions::Reason;
+use serde_json::{Value, json};
+
+use super::{Support, World};
+use crate::{fixture::seeds, plan::Plan};
+
+fn set(world: &mut World, field: &str, patch: &Value) {
+    let mut spec = json!(world.spec);
+    json_patch::merge(&mut spec[field], patch);
+    world.spec = serde_json::from_value(spec).unwrap();
+}
+
+#[test]
+fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
+    for seed in seeds(40) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (mut world, mut compresses) = (World::new("backup", json!({"keep": 3})), false);
+        for step in 0..30 {
+            let [keeps, wants_zstd, is_virtual, encrypts] = [(); 4].map(|()| random.bool());
+            let s3 = json!({"addressing": if is_virtual { "VirtualHost" } else { "path" },
+                "serverSideEncryption": encrypts.then_some("AWS:KMS"), "kmsKeyId": encrypts.then_some(" key\n")});
+            let compression = if wants_zstd { "ZSTD" } else { "none" };
+            set(
+                &mut world,
+                "backup",
+                &json!({"keepFor": keeps.then_some("1d 12h"), "compression": compression, "s3": s3}),
+            );
+            let supports = [Support::Unknown, Support::All, Support::Lacking("demo-1".into())];
+            world.support = random.choice(supports).unwrap();
+            let is_old = matches!(world.support, Support::Lacking(_));
+            assert_eq!(world.faults(), "");
+
+            // The member gets its settings, and then a backup is requested.
+            world.reconcile(Plan::settled());
+            let extended = world.view().last_target().unwrap();
+            world.report.revision = Some(extended.target.revision.clone());
+            world.report.catalog = Some(Catalog { listed_at: world.now, backups: Vec::new() });
+            world.status.last_backup_attempt = None;
+            world.now += SignedDuration::from_mins(1);
+            let (_, decision) = world.reconcile(Plan::settled());
+
+            let context = format!("seed {seed}, step {step}");
+            compresses = wants_zstd && !is_old && (compresses || world.support == Support::All);
+            let expected = json!({"keepForSeconds": keeps.then_some(129_600), "zstd": compresses, "requests": {
+                "virtualHost": is_virtual, "encryption": encrypts.then_some("aws:kms"), "kmsKeyId": encrypts.then_some("key")}});
+            assert_eq!((json!(extended.options), extended.target.keep), (expected, 3), "{context}");
+
+            let (is_plain, keep) = (!is_virtual && !encrypts, if keeps { u16::MAX } else { 3 });
+            let released = world.view().live::<Target>(BACKUP_FILE);
+            assert_eq!(released, is_plain.then(|| Target { keep, ..extended.target.clone() }), "{context}");
+            assert_eq!(
+                world.view().live::<Value>(FILE).is_some(),
+                keeps || compresses || !is_plain,
+                "{context}"
+            );
+
+            let waits = is_old && !is_plain;
+            let is_reported = decision.backed_up.unwrap().reason == Reason::ImageTooOld;
+            assert_eq!((decision.start.is_none(), is_reported), (waits, waits), "{context}");
+        }
+    }
+}
+
+#[test]
+fn the_last_valid_settings_keep_their_options() {
+    let mut world = World::new("backup", json!({"keepFor": "720h"}));
+    set(
+        &mut world,
+        "backup",
+        &json!({"s3": {"addressing": "virtualHost", "serverSideEncryption": "AES256"}}),
+    );
+    world.reconcile(Plan::settled());
+    let before = world.members.secret.clone();
+
+    world.keys.insert("AWS_ENDPOINT_URL", "http://127.0.0.1:9000");
+    let message = world.reconcile(Plan::settled()).1.backed_up.unwrap().message;
+    assert!(message.contains("virtualHost needs a host name"), "{message}");
+    assert_eq!(world.members.secret, before);
+}
+
+#[test]
+fn a_restore_with_a_virtual_host_is_known_to_all_members() {
+    let mut world = World::new("restore", json!({}));
+    set(&mut world, "restore", &json!({"s3": {"addressing": "virtualHost"}}));
+    world.reconcile(Plan::settled());
+    world.reconcile(Plan::settled());
+
+    assert!(world.view().live::<Restore>(RESTORE_FILE).is_some());
+    assert!(world.view().live::<OptionsFile>(FILE).unwrap().restore.virtual_host);
+}
+
+#[test]
+fn wrong_options_name_their_field() {
+    for (patch, start) in [
+        (json!({"keepFor": "a month"}), "spec.backup.keepFor: "),
+        (json!({"s3": {"kmsKeyId": "key"}}), "spec.backup.s3.kmsKeyId: needs"),
+        (
+            json!({"s3": {"serverSideEncryption": "AES256", "kmsKeyId": "key"}}),
+            "spec.backup.s3.kmsKeyId: needs",
+        ),
+        (
+            json!({"s3": {"serverSideEncryption": "aws:kms", "kmsKeyId": "a\r\nb: c"}}),
+            "spec.backup.s3.kmsKeyId: must",
+        ),
+        (json!({"s3": {"addressing": "virtualHost", "bucket": "Backups"}}), "spec.backup.s3.bucket: "),
+    ] {
+        let mut world = World::new("backup", json!({}));
+        set(&mut world, "backup", &patch);
+        assert!(world.faults().starts_with(start), "{patch}: {}", world.faults());
+    }
+}
