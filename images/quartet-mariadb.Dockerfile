@@ -1,4 +1,4 @@
-# MariaDB with Galera and the tools for state transfers. quartet-node, which is copied into the pod, starts it.
+# MariaDB with Galera and the tools for state transfers and backups. quartet-node, which is copied into the pod, starts it.
 #   VERSION=10.11  BASE is any Debian 12
 #   VERSION=11.8   BASE is any Debian 13
 # VARIANT=released omits Debian's security updates, to get an older version for tests of upgrades.
@@ -17,7 +17,7 @@ RUN groupadd -r -g 999 mysql && useradd -r -u 999 -g 999 -M -d /nonexistent -s /
  && { apt-cache policy mariadb-server-core | grep -F "Candidate: 1:$VERSION." \
       || { echo "This Debian has no MariaDB $VERSION: set BASE." >&2; exit 1; }; } \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-      mariadb-server-core mariadb-client-core mariadb-backup galera-4 rsync socat iproute2 procps tzdata \
+      mariadb-server-core mariadb-client-core mariadb-backup galera-4 rsync socat iproute2 procps tzdata zstd \
  && cd /tmp && apt-get download mariadb-server mariadb-client && for package in *.deb; do dpkg-deb -x "$package" .; done \
  && cp -a --parents usr/bin/wsrep_sst_* usr/bin/mariadb-dump usr/bin/mariadb-tzinfo-to-sql usr/lib/mysql/plugin/*.so / \
  && apt-get clean && rm -rf /tmp/* /var/lib/apt/lists/* /var/cache/* /var/log/* /etc/mysql/conf.d /etc/mysql/mariadb.conf.d \
