@@ -1660,11 +1660,24 @@ spec:
                       x-kubernetes-validations:
                       - message: 'Unsupported value: must be one of owner, readWrite, readOnly, granted'
                         rule: self.lowerAscii() in ['owner', 'readwrite', 'readonly', 'granted']
+                    alsoDatabases:
+                      description: |-
+                        Further databases in which the user has the same access, such as one for tests. Owners who share a database need
+                        the same `database` and `alsoDatabases`.
+                      items:
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      type: array
                     database:
                       description: Database of the user.
                       maxLength: 63
                       minLength: 1
                       type: string
+                    monitor:
+                      description: If true, the user sees the queries of all users in all databases, and can end them. Not for an owner.
+                      type: boolean
                     name:
                       description: Lower-case letters, digits, `_` and `-`. Part of the name of the generated Secret.
                       maxLength: 32
@@ -1700,6 +1713,9 @@ spec:
                   - database
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: 'users: monitor is not allowed for an owner; set access: readOnly, or add another user'
+                    rule: '!has(self.monitor) || !self.monitor || (has(self.access) && self.access.lowerAscii() != ''owner'')'
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
@@ -1726,6 +1742,8 @@ spec:
               rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
             - message: 'users: database must be one of databases'
               rule: '!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))'
+            - message: 'users: each of alsoDatabases must be one of databases'
+              rule: '!has(self.users) || self.users.all(u, !has(u.alsoDatabases) || u.alsoDatabases.all(a, has(self.databases) && self.databases.exists(d, d.name == a)))'
             - message: replication.mode sync needs replicasPerShard of at least 1
               rule: self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1
             - message: 'sharding: shard must be less than shards: they are numbered from 0'

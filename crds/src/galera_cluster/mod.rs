@@ -58,6 +58,7 @@ pub use status::{
         "!has(self.users) || self.users.all(u, !has(u.database) || \
          (has(self.databases) && self.databases.exists(d, d.name == u.database)))"
     ).message("users: database must be one of databases"),
+    validation = Access::also_databases_rule(),
     validation = Rule::new(
         "self.server.gcacheSize.lowerAscii() == 'auto' || \
          quantity(self.storage.size).compareTo(quantity(self.server.gcacheSize).add(quantity('256Mi'))) >= 0"
@@ -331,6 +332,11 @@ pub struct Database {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
+#[x_kube(
+    validation = Access::monitor_rule(),
+    validation = Rule::new("!has(self.alsoDatabases) || size(self.alsoDatabases) == 0 || has(self.database)")
+        .message("users: alsoDatabases needs database"),
+)]
 pub struct User {
     /// Lower-case letters, digits, `_` and `-`. Part of the name of the generated Secret.
     #[schemars(length(min = 1, max = 32))]
@@ -341,10 +347,14 @@ pub struct User {
             .message("users: name must not be root, mysql, mariadb, quartet or public"),
     )]
     pub name: String,
-    /// Database of the user, who has no privileges on others.
+    /// Database of the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub database: Option<String>,
+    /// Further databases in which the user has the same access, such as one for tests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 64)))]
+    pub also_databases: Vec<String>,
     #[serde(
         default,
         skip_serializing_if = "Access::is_owner",
@@ -356,6 +366,9 @@ pub struct User {
     /// such user restarts the members one at a time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replication: bool,
+    /// If true, the user sees the statements of all users in all databases (`PROCESS`). Not for an owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub monitor: bool,
     /// Secret with the password. Default: a generated one. The Secret `RESOURCE-user-USER` has all that a client needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<SecretKeyRef>,

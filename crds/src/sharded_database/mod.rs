@@ -55,6 +55,7 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
     validation = Rule::new(
         "!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))"
     ).message("users: database must be one of databases"),
+    validation = Access::also_databases_rule(),
     validation = Rule::new("self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1")
         .message("replication.mode sync needs replicasPerShard of at least 1"),
     validation = Rule::new("!has(self.sharding) || self.sharding.all(s, \
@@ -372,6 +373,7 @@ pub struct Database {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
+#[x_kube(validation = Access::monitor_rule())]
 pub struct User {
     /// Lower-case letters, digits, `_` and `-`. Part of the name of the generated Secret.
     #[schemars(length(min = 1, max = 32))]
@@ -385,6 +387,11 @@ pub struct User {
     /// Database of the user.
     #[schemars(length(min = 1, max = 63))]
     pub database: String,
+    /// Further databases in which the user has the same access, such as one for tests. Owners who share a database need
+    /// the same `database` and `alsoDatabases`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 63)))]
+    pub also_databases: Vec<String>,
     #[serde(
         default,
         skip_serializing_if = "Access::is_owner",
@@ -394,6 +401,9 @@ pub struct User {
     /// If true, the user may follow the changes of the database with logical replication.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replication: bool,
+    /// If true, the user sees the queries of all users in all databases, and can end them. Not for an owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub monitor: bool,
     /// Secret with the password. Default: a generated password in the Secret `RESOURCE-USER`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<SecretKeyRef>,

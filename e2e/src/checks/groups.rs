@@ -53,8 +53,9 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "server-tests/sql-tools" = Sharded: "sql_tools::";
 
     "applications/sync" = Sync, core: "servers::applications::sync::";
-    "applications/galera" = Galera, core: "servers::applications::galera::";
-    "applications/sharded" = Sharded, core: "servers::applications::sharded::", "sql_tools::django::", "sql_tools::sqlalchemy::";
+    "applications/galera" = Galera, core: "servers::applications::galera::", "servers::applications::test_runners::galera::";
+    "applications/sharded" = Sharded, core: "servers::applications::sharded::", "servers::applications::test_runners::sharded::",
+        "sql_tools::django::", "sql_tools::sqlalchemy::";
 
     "mariadb-tests/others" = Galera: "servers::galera::", "sql_scripts::";
     "mariadb-tests/access" = Galera, core: "servers::galera::privileges::", "servers::galera::rights::";

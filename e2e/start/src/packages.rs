@@ -40,6 +40,10 @@ pub const SQL_TOOLS: &[Program] =
 /// For the programs in node/app/tests/applications. MediaWiki's own package needs a web server, so its test unpacks it.
 const APPLICATIONS: &[Program] = &[
     ("myloader", "mydumper"),
+    ("rails", "ruby-railties"),
+    ("/var/lib/dpkg/info/ruby-activerecord.list", "ruby-activerecord"),
+    ("/var/lib/dpkg/info/ruby-mysql2.list", "ruby-mysql2"),
+    ("/var/lib/dpkg/info/ruby-pg.list", "ruby-pg"),
     ("php", "php-cli"),
     // These packages contain only documentation, which slim images omit. The modules' paths depend on PHP's version.
     ("/var/lib/dpkg/info/php-intl.list", "php-intl"),

@@ -91,7 +91,8 @@ impl ObservedImport {
         let names: Vec<_> = spec.databases.iter().map(|it| it.name.as_str()).collect();
         let database =
             source.target(&names).map_err(|why| fault("spec.databases", Reason::SpecInvalid, why))?;
-        let has_owner = spec.users.iter().any(|user| user.database == database && user.access.is_owner());
+        let has_owner =
+            super::users::owners(spec).flat_map(super::users::databases).any(|owned| owned == database);
         let has_init_sql = spec.databases.iter().any(|it| it.name == database && it.init_sql.is_some());
         Request::check_target(u16::try_from(spec.shards).unwrap_or(0), has_owner, has_init_sql)
             .map_err(|(field, why)| fault(field, Reason::SpecInvalid, why))?;

@@ -16,7 +16,7 @@ use quartet_crds::{
 use super::{
     TOPOLOGY_PORT,
     instances::memory_parameters,
-    users::owners,
+    users::{self, owners},
     validate::{Valid, milliseconds},
 };
 use crate::{console::access::USER, names};
@@ -66,7 +66,11 @@ pub(super) fn with_options(valid: &Valid, next: Option<&MoveStatus>, options: Mo
 fn instances(valid: &Valid) -> Settings {
     let spec = &valid.spec;
     let databases = spec.databases.iter();
-    let users = owners(spec);
+    // An owner's databases are in this file, so that a new one has its owner before its initSql runs.
+    let entries = owners(spec).flat_map(|user| {
+        let entry = |database| User { name: user.name.clone(), database: Some(database), reads_only: false };
+        users::databases(user).into_iter().map(entry)
+    });
     let lease = spec
         .failover
         .as_ref()
@@ -88,14 +92,7 @@ fn instances(valid: &Valid) -> Settings {
                 locale: database.locale.clone(),
             })
             .collect(),
-        users: users
-            .map(|user| User {
-                name: user.name.clone(),
-                database: Some(user.database.clone()),
-                reads_only: false,
-            })
-            .chain(console(valid))
-            .collect(),
+        users: entries.chain(console(valid)).collect(),
         parameters: memory_parameters(&spec.resources)
             .into_iter()
             .chain(valid.parameters.clone())

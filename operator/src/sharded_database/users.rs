@@ -2,19 +2,39 @@
 
 use quartet_client::{
     additions::Additions,
-    rights::{self, UserAccess, UserRights},
+    rights::{self, ExtraRights, UserAccess, UserRights},
 };
 use quartet_crds::{
     common::Access,
+    conditions::Reason,
     sharded_database::{ShardedDatabaseSpec, User},
 };
+
+use crate::{reconcile::Fault, spec::faults::fault};
 
 /// Only these users are in the members' settings. Older members would take all others for owners, too.
 pub(super) fn owners(spec: &ShardedDatabaseSpec) -> impl Iterator<Item = &User> {
     spec.users.iter().filter(|user| user.access.is_owner())
 }
 
-/// The contents of the two files that describe all other users. The additions have nothing else yet.
+/// The user's own database, and then the others.
+pub(super) fn databases(user: &User) -> Vec<String> {
+    extra_rights(user).databases(&user.database)
+}
+
+fn extra_rights(user: &User) -> ExtraRights {
+    ExtraRights::new(&user.database, &user.also_databases, user.monitor)
+}
+
+/// The CRD has the other rules for `alsoDatabases`.
+pub(super) fn fault_of_owners(spec: &ShardedDatabaseSpec) -> Option<Fault> {
+    let owners = spec.users.iter().enumerate().filter(|(_, user)| user.access.is_owner());
+    let owners: Vec<_> = owners.map(|(index, user)| (index, user.name.as_str(), databases(user))).collect();
+    let (field, message) = rights::check_owners(&owners).err()?;
+    Some(fault(field, Reason::SpecInvalid, message))
+}
+
+/// The contents of the two files that describe all other users, and extra rights. The additions have nothing else yet.
 pub(super) fn rights(spec: &ShardedDatabaseSpec) -> (UserRights, Additions) {
     let of_user = |user: &User| {
         let access = match user.access {
@@ -25,5 +45,10 @@ pub(super) fn rights(spec: &ShardedDatabaseSpec) -> (UserRights, Additions) {
         };
         (user.name.clone(), UserAccess::new(&user.database, access, user.replication))
     };
-    rights::split(spec.users.iter().map(of_user))
+
+    let (released, mut additions) = rights::split(spec.users.iter().map(of_user));
+    for user in &spec.users {
+        additions.add_extra_rights(&user.name, extra_rights(user));
+    }
+    (released, additions)
 }

@@ -7,3 +7,4 @@ mod galera;
 mod programs;
 mod sharded;
 mod sync;
+mod test_runners;

@@ -2,9 +2,11 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
+use quartet_client::additions;
 use quartet_client::galera::{MemberState, Privileges};
 use quartet_security::Mode;
 use quartet_test_support::{random, sized, until, until_true};
+use serde_json::json;
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -58,6 +60,7 @@ async fn what_a_member_refuses_has_no_effect_on_any_member() {
     cluster.config = Privileges::REPLICATION_CONFIG;
     cluster.start_all().await;
     access_levels(&cluster).await;
+    extra_rights(&cluster).await;
     generated_statements(&cluster).await;
     let gtid = async |member| cluster.rows(member, "SELECT @@gtid_binlog_pos").await;
     until_true("the GTIDs are equal", async || gtid(0).await == gtid(1).await).await;
@@ -121,6 +124,53 @@ async fn access_levels(cluster: &Cluster) {
             let result = connect(cluster, 1, user).await.query_drop(statement).await;
             assert_eq!(result.is_ok(), rank < allowed, "{user}: {statement}: {result:?}");
         }
+    }
+}
+
+/// `monitor` and `alsoDatabases` are given, and taken away again. An owner's `monitor` is ignored.
+async fn extra_rights(cluster: &Cluster) {
+    const SEES_OTHERS: &str = "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE USER = 'writer'";
+    let levels = [("reader", false, false), ("writer", true, false)];
+    let all = json!({"alsoDatabases": ["other"], "monitor": true});
+    let given = json!({"extraRights": {"app": all, "writer": {"alsoDatabases": ["other"]}, "reader": all}});
+
+    let (mut earlier, mut on_first) = (Vec::<Conn>::new(), Vec::<Conn>::new());
+    for (file, is_given) in [(given, true), (json!({}), false)] {
+        cluster.write(additions::FILE, &file.to_string());
+        cluster.limit_users(&levels).await;
+        for session in earlier.iter_mut().chain(&mut on_first) {
+            until_true("the session ends", async || session.ping().await.is_err()).await;
+        }
+
+        earlier.clear();
+        for user in ["app", "writer", "reader"] {
+            earlier.push(connect(cluster, 1, user).await);
+            on_first.push(connect(cluster, 0, user).await);
+        }
+        for (statement, allowed) in [
+            ("TRUNCATE other.t", 1),
+            ("DELETE FROM other.t", 2),
+            ("SELECT * FROM other.t", 3),
+            ("CREATE DATABASE more", 0),
+            ("CREATE ROLE more", 0),
+            ("SELECT * FROM mysql.global_priv", 0),
+            ("SELECT * FROM quartet.login", 0),
+        ] {
+            for (rank, session) in earlier.iter_mut().enumerate() {
+                let result = session.query_drop(statement).await;
+                assert_eq!(
+                    result.is_ok(),
+                    is_given && rank < allowed,
+                    "user {rank}: {statement}: {result:?}"
+                );
+            }
+        }
+
+        let kill = format!("KILL {}", earlier[1].id());
+        assert_eq!(earlier[0].query_first(SEES_OTHERS).await.unwrap(), Some(false));
+        assert_eq!(earlier[2].query_first(SEES_OTHERS).await.unwrap(), Some(is_given));
+        earlier[2].query_drop(kill).await.unwrap_err();
+        earlier[2].query_drop("SELECT * FROM t").await.unwrap();
     }
 }
 

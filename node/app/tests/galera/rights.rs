@@ -7,6 +7,7 @@ use std::cell::Cell;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use quartet_client::additions;
 use quartet_client::backup::LATEST;
 use quartet_client::galera::{CHECK_PORT, MemberState, passwords};
 use quartet_client::import::{FILE, Phase, Request, Source};
@@ -268,6 +269,38 @@ async fn init_sql_has_the_superuser_only_while_no_owner_can_plant_code() {
     assert_eq!(faults, "");
     admin.query_drop("SET wsrep_sync_wait = 15; SELECT 1; CALL other.later()").await.unwrap_err();
     assert_eq!(cluster.rows(0, RECORDED).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_superusers_code_is_limited_before_an_owner_gets_a_further_database() {
+    let mut cluster = Cluster::new(Shape { members: 1, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    cluster.start_all().await;
+    let mut admin = cluster.connect_as_manager(0).await;
+    let code =
+        "CREATE TABLE base (id INT PRIMARY KEY); CREATE PROCEDURE reading() DO (SELECT MAX(id) FROM base)";
+    admin.query_drop(format!("USE other; {RECORDS}; {code}; DO GET_LOCK('test', 0)")).await.unwrap();
+
+    // All code is checked again after `initSql`, so that has to wait.
+    cluster
+        .write(additions::FILE, &json!({"extraRights": {"app": {"alsoDatabases": ["other"]}}}).to_string());
+    let replacing = async {
+        let mut owner = until("the owner has the database", async || {
+            let mut owner = cluster.connect(0, "app", OLD.password).await.ok()?;
+            owner.query_drop("USE other").await.ok().map(|()| owner)
+        })
+        .await;
+        owner.query_drop(format!("{RECORDER}; {REPLACE_BASE}; CALL reading()")).await.unwrap();
+        admin.query_drop("DO RELEASE_LOCK('test')").await.unwrap();
+    };
+    let (faults, ()) = tokio::join!(set_init_sql(&cluster, Some("DO GET_LOCK('test', 600)")), replacing);
+
+    assert_eq!(faults, "");
+    let recorded = cluster.rows(0, RECORDED).await;
+    assert!(recorded.iter().all(|who| who == "quartet owner other@localhost"), "{recorded:?}");
+    assert_eq!(
+        cluster.rows(0, "SELECT definer FROM mysql.proc WHERE name = 'reading'").await,
+        ["quartet owner other@localhost"]
+    );
 }
 
 /// Applies the settings again, with this text for the database `other`. Returns the faults.

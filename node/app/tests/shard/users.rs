@@ -2,7 +2,7 @@
 
 use quartet_client::additions;
 use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
-use quartet_client::rights::{self, Access, UserAccess};
+use quartet_client::rights::{self, Access, ExtraRights, UserAccess};
 use quartet_test_support::{random, sized, until, until_true};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
@@ -46,26 +46,40 @@ pub(super) fn set_levels(cluster: &Cluster, levels: [impl Into<Access>; 3]) {
     set_users(cluster, &users);
 }
 
-/// Writes the files as the operator does. All have the password `secret`, and `cdc` is a replication user.
 pub(super) fn set_users(cluster: &Cluster, users: &[(&str, Access)]) {
-    for (name, _) in users {
+    let plain: Vec<_> = users.iter().map(|&(name, level)| (name, level, ExtraRights::default())).collect();
+    set_rights(cluster, &plain);
+}
+
+/// Writes the files as the operator does. All have the password `secret`, and `cdc` is a replication user.
+pub(super) fn set_rights(cluster: &Cluster, users: &[(&str, Access, ExtraRights)]) {
+    for (name, ..) in users {
         let password = cluster.folder.path().join("passwords").join(name);
         std::fs::write(password.with_extension("new"), "secret").unwrap();
         std::fs::rename(password.with_extension("new"), password).unwrap();
     }
 
     let all =
-        users.iter().map(|&(name, level)| (name.to_owned(), UserAccess::new("app", level, name == "cdc")));
-    let (released, added) = rights::split(all);
-    edit(cluster, &format!("passwords/{}", additions::FILE), |all| all["users"] = json!(added.users));
+        users.iter().map(|&(name, level, _)| (name.to_owned(), UserAccess::new("app", level, name == "cdc")));
+    let (released, mut added) = rights::split(all);
+    for (name, _, extra) in users {
+        added.add_extra_rights(name, extra.clone());
+    }
+    edit(cluster, &format!("passwords/{}", additions::FILE), |all| {
+        (all["users"], all["extraRights"]) = (json!(added.users), json!(added.extra_rights));
+    });
     edit(cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
 
-    let owners: Vec<_> =
-        users.iter().filter(|(_, level)| *level == Access::Owner).map(|(name, _)| name).collect();
-    edit(cluster, "sharding.json", |settings| settings["users"] = json!(owners));
+    let owners = || users.iter().filter(|(_, level, _)| *level == Access::Owner);
+    edit(cluster, "sharding.json", |settings| settings["users"] = owners().map(|(name, ..)| *name).collect());
     for shard in 0..cluster.shards.len() {
-        let users = owners.iter().map(|name| json!({"name": name, "database": "app"}));
-        edit(cluster, &format!("database-{shard}.json"), |settings| settings["users"] = users.collect());
+        let entries = owners().flat_map(|(name, _, extra)| {
+            extra
+                .databases("app")
+                .into_iter()
+                .map(move |database| json!({"name": name, "database": database}))
+        });
+        edit(cluster, &format!("database-{shard}.json"), |settings| settings["users"] = entries.collect());
     }
 }
 

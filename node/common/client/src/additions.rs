@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use crate::rights::UserAccess;
+use crate::rights::{ExtraRights, UserAccess};
 
 /// In the Secret with the members' passwords. It is missing while all fields have their defaults.
 pub const FILE: &str = "additions.json";
@@ -28,6 +28,9 @@ pub const FILE: &str = "additions.json";
 pub struct Additions {
     /// The users of a ShardedDatabase that the released files cannot describe. An entry here overrides those files.
     pub users: BTreeMap<String, Entry<UserAccess>>,
+    /// What users of both databases may do besides their level. It is not a part of `users`, because a member that
+    /// does not know these rights would refuse the whole user.
+    pub extra_rights: BTreeMap<String, Entry<ExtraRights>>,
     /// `import.accept`.
     pub import_accept: Vec<String>,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
@@ -57,6 +60,18 @@ impl Additions {
 
         let unknown = lost_paths(&Value::Object(given), &json!(known), "");
         Ok(Self { unknown, ..known })
+    }
+
+    /// The user's extra rights. It has none if they are not understood.
+    pub fn extra_rights_of(&self, user: &str) -> ExtraRights {
+        self.extra_rights.get(user).and_then(Entry::known).cloned().unwrap_or_default()
+    }
+
+    /// Records the user's extra rights, if it has any.
+    pub fn add_extra_rights(&mut self, user: &str, rights: ExtraRights) {
+        if rights != ExtraRights::default() {
+            self.extra_rights.insert(user.to_owned(), Entry::Known(rights));
+        }
     }
 
     /// The content of the [`FILE`]. None if there must be no file.
@@ -152,6 +167,19 @@ mod tests {
         assert_eq!(read.unknown, ["future", "importAccept", "users.field.validUntil", "users.value"]);
         let levels: Vec<_> = read.users.values().map(|user| user.known().map(|user| user.access)).collect();
         assert_eq!(levels, [None, Some(Access::Granted), None]);
+    }
+
+    #[test]
+    fn extra_rights_that_are_not_understood_are_not_given() {
+        let file =
+            json!({"extraRights": {"known": {"monitor": true}, "later": {"monitor": true, "until": 1}}});
+        let read = Additions::parse(&file.to_string()).unwrap();
+
+        assert_eq!(read.unknown, ["extraRights.later.until"]);
+        assert_eq!(
+            ["known", "later", "plain"].map(|user| read.extra_rights_of(user).monitor),
+            [true, false, false]
+        );
     }
 
     #[test]

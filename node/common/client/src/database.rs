@@ -91,7 +91,8 @@ pub struct Database {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct User {
     pub name: String,
-    /// The first user of a database owns it. The others have the same privileges.
+    /// The first user of a database owns it. The others have the same privileges. An owner of several databases has
+    /// an entry for each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
     /// The user can only read, but from all tables.

@@ -1,13 +1,16 @@
 //! Decides when databases and users are applied, and when `initSql` runs.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quartet_client::galera::{Privileges, SchemaReport};
+use quartet_client::additions::{Additions, Entry};
+use quartet_client::galera::{Privileges, SchemaReport, passwords};
 use quartet_supervise::files;
 
 use super::{Event, Manager};
 use crate::error::chain;
 use crate::schema;
+use crate::server::table_names::TableNames;
 
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Applied settings are checked again after this time: a user may have changed them in MariaDB.
@@ -141,24 +144,44 @@ impl Manager {
             }
         };
         names.convert_settings(&mut inputs.settings);
-        let (run, file) = (self.run, self.options.passwords.join(Privileges::FILE));
+        let (run, folder) = (self.run, self.options.passwords.clone());
         self.schema.progress(part).running = true;
         // Publish this before the claim is stored: other members that find the claim check this member's report.
         self.publish();
         self.spawn_step(async move {
             let result = match part {
-                Part::DatabasesAndUsers => match files::optional(files::json(&file)) {
-                    Ok(privileges) => {
-                        let privileges = privileges.map(|privileges| names.convert_privileges(privileges));
-                        schema::make_with(&sql, &inputs, privileges).await
+                Part::DatabasesAndUsers => match read_rights(&folder, &inputs.settings.schema, names) {
+                    Ok((privileges, additions)) => {
+                        schema::make_with(&sql, &inputs, privileges, &additions).await
                     }
-                    Err(error) => return Event::SchemaApplied(part, hash, Err(chain(&error))),
+                    Err(error) => return Event::SchemaApplied(part, hash, Err(error)),
                 },
                 Part::InitSql => schema::fill(&sql, run, &inputs).await,
             };
             Event::SchemaApplied(part, hash, result.map_err(|error| chain(&error)))
         });
     }
+}
+
+/// Fails if the Secret has changed since the settings with this `schema` were read. Its rights may be for other levels then.
+fn read_rights(
+    folder: &Path,
+    schema: &str,
+    names: TableNames,
+) -> Result<(Option<Privileges>, Additions), String> {
+    let privileges =
+        files::optional(files::json(&folder.join(Privileges::FILE))).map_err(|error| chain(&error))?;
+    let mut additions = Additions::read(folder).map_err(|error| chain(&error))?;
+    if files::text(&folder.join(passwords::SCHEMA)).map_err(|error| chain(&error))? != schema {
+        return Err("the settings of users have changed".to_owned());
+    }
+
+    for entry in additions.extra_rights.values_mut() {
+        if let Entry::Known(rights) = entry {
+            names.convert(rights.also_databases.iter_mut());
+        }
+    }
+    Ok((privileges.map(|privileges| names.convert_privileges(privileges)), additions))
 }
 
 #[cfg(test)]

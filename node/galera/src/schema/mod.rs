@@ -22,9 +22,11 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
+use quartet_client::additions::Additions;
 use quartet_client::galera::{
     Database, Privileges, SchemaFault, SchemaReport, Settings, User, UserPrivileges,
 };
+use quartet_client::rights::ExtraRights;
 use uuid::Uuid;
 
 use crate::inputs::{Inputs, Password};
@@ -109,7 +111,7 @@ fn is_temporary(code: u16, message: &str) -> bool {
 /// Creates databases and users. Reports each statement that the server rejects, and continues. Executes only what is
 /// needed, because every DDL statement blocks the whole cluster for a moment.
 pub async fn make(sql: &Sql, inputs: &Inputs) -> Result<SchemaReport, Interrupted> {
-    make_with(sql, inputs, None).await
+    make_with(sql, inputs, None, &Additions::default()).await
 }
 
 /// Like [`make`], with the privileges that the settings cannot express.
@@ -117,6 +119,7 @@ pub(crate) async fn make_with(
     sql: &Sql,
     inputs: &Inputs,
     privileges: Option<Privileges>,
+    additions: &Additions,
 ) -> Result<SchemaReport, Interrupted> {
     if privileges.as_ref().is_some_and(|it| it.schema != inputs.settings.schema) {
         return Err(Interrupted::OldSettings);
@@ -139,10 +142,11 @@ pub(crate) async fn make_with(
             session.execute(&format!("spec.databases[{index}].name"), create).await?;
         }
     }
-    session.limit_code_for_new_users(sql, settings, &privileges).await?;
+    session.limit_code_for_new_users(sql, settings, &privileges, additions).await?;
     for (index, (user, password)) in settings.users.iter().zip(&inputs.passwords).enumerate() {
         let privileges = privileges.iter().find(|it| it.name == user.name);
-        session.apply_user(index, user, password.as_ref(), privileges).await?;
+        let extra = additions.extra_rights_of(&user.name);
+        session.apply_user(index, user, password.as_ref(), privileges, &extra).await?;
     }
     session.drop_removed_users(&settings.users).await?;
     Ok(session.finish(settings).await)
@@ -193,22 +197,27 @@ impl Session {
         sql: &Sql,
         settings: &Settings,
         privileges: &[UserPrivileges],
+        additions: &Additions,
     ) -> Result<(), Interrupted> {
         let known = control::of_grants(&mut self.connection).await?;
-        let owned =
-            settings.users.iter().filter_map(|user| Some((user.database.as_ref()?, Control::Replace)));
+        let owners = settings.users.iter().map(|user| (&user.name, &user.database, Control::Replace));
         let writers = privileges.iter().filter(|user| user.writes);
-        let called = writers.filter_map(|user| Some((user.database.as_ref()?, Control::Call)));
+        let callers = writers.map(|user| (&user.name, &user.database, Control::Call));
 
-        let new: Vec<_> =
-            called.chain(owned).filter(|(name, control)| known.get(*name) < Some(control)).collect();
+        let mut new = Vec::new();
+        for (user, database, control) in callers.chain(owners) {
+            let Some(database) = database else { continue };
+            let databases = additions.extra_rights_of(user).databases(database);
+            new.extend(databases.into_iter().map(|name| (name, control)));
+        }
+        new.retain(|(name, control)| known.get(name) < Some(control));
         if new.is_empty() {
             return Ok(());
         }
 
         let mut catalog = Catalog::read(sql).await?;
         for (name, control) in new {
-            catalog.databases.insert(name.clone(), control.max(catalog.control(name)));
+            catalog.databases.insert(name.clone(), control.max(catalog.control(&name)));
         }
         // `fill` reports the findings.
         definers::limit(sql, &catalog).await.map(drop)
@@ -282,6 +291,7 @@ impl Session {
         user: &User,
         password: Option<&Password>,
         privileges: Option<&UserPrivileges>,
+        extra: &ExtraRights,
     ) -> Result<(), Interrupted> {
         let field = format!("spec.users[{index}]");
         let Some(password) = password else {
@@ -318,7 +328,7 @@ impl Session {
             return Ok(());
         }
         self.grant(field.clone(), user, &name).await?;
-        self.apply_privileges(&field, user, privileges).await
+        self.apply_privileges(&field, user, privileges, extra).await
     }
 
     async fn forget_user(&mut self, name: &str) -> Result<(), Interrupted> {

@@ -1,4 +1,4 @@
-//! The privileges of users who are no owners, or who may follow the binary log. `quartet.grants` records them.
+//! All privileges of users, except for those of an owner on its own database. `quartet.grants` records them.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use mysql_async::Error;
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::{User, UserPrivileges};
+use quartet_client::rights::ExtraRights;
 
 use super::statement::{account, pattern};
 use super::{Interrupted, LIMIT, Session};
@@ -15,6 +16,7 @@ use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, kill_where, w
 const READ: &str = "SELECT, SHOW VIEW";
 const WRITE: &str =
     "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES";
+const OWN: &str = "ALL PRIVILEGES";
 const REPLICATION: &str = "REPLICATION SLAVE, BINLOG MONITOR ON *.*";
 /// The operator's user for the console, which shows running queries and sizes.
 const CONSOLE: &str = "quartet-console";
@@ -34,9 +36,16 @@ impl Session {
         field: &str,
         user: &User,
         privileges: Option<&UserPrivileges>,
+        extra: &ExtraRights,
     ) -> Result<(), Interrupted> {
-        let mut wanted = self.wanted_grants(field, privileges).await?;
-        wanted.extend((user.name == CONSOLE).then(|| "PROCESS ON *.*".to_owned()));
+        let mut wanted = self.wanted_grants(field, privileges, extra).await?;
+        if user.database.is_some() {
+            wanted.extend(extra.also_databases.iter().map(|name| on_database(OWN, name)));
+        }
+        if user.name == CONSOLE || (extra.monitor && user.database.is_none()) {
+            wanted.push("PROCESS ON *.*".to_owned());
+        }
+
         let read = "SELECT what, is_done FROM quartet.grants WHERE name = ?";
         let known: Vec<(String, bool)> = within(LIMIT, self.connection.exec(read, (&user.name,))).await?;
         if known.len() == wanted.len()
@@ -61,8 +70,7 @@ impl Session {
             }
         }
         // What was revoked can be a part of any of these.
-        let owned =
-            user.database.as_deref().map(|database| format!("ALL PRIVILEGES ON {}.*", pattern(database)));
+        let owned = user.database.as_deref().map(|database| on_database(OWN, database));
         for what in wanted.iter().chain(&owned) {
             if !self.execute(field, format!("GRANT {what} TO {name}")).await? {
                 return Ok(());
@@ -87,11 +95,12 @@ impl Session {
         &mut self,
         field: &str,
         user: Option<&UserPrivileges>,
+        extra: &ExtraRights,
     ) -> Result<Vec<String>, Interrupted> {
         let Some(user) = user else { return Ok(Vec::new()) };
         let level = if user.writes { WRITE } else { READ };
-        let mut wanted: Vec<_> =
-            user.database.iter().map(|name| format!("{level} ON {}.*", pattern(name))).collect();
+        let databases = user.database.iter().flat_map(|name| extra.databases(name));
+        let mut wanted: Vec<_> = databases.map(|name| on_database(level, &name)).collect();
         if user.replication {
             let log = "SELECT @@wsrep_gtid_mode, IFNULL(@@log_bin_index, '') LIKE '%/quartet-binlog.index'";
             match within(LIMIT, self.connection.query_first(log)).await? {
@@ -106,6 +115,10 @@ impl Session {
         }
         Ok(wanted)
     }
+}
+
+fn on_database(privileges: &str, database: &str) -> String {
+    format!("{privileges} ON {}.*", pattern(database))
 }
 
 impl Revocations {

@@ -24,6 +24,7 @@ use crate::decide::{self, Situation, Step};
 use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
+use crate::rights::Revocations;
 use crate::run::Options;
 use crate::server::{Server, kill_all, waits_for_wal};
 use crate::space::Space;
@@ -113,6 +114,7 @@ pub(crate) struct Manager {
     running_step: Option<Step>,
     message: Option<String>,
     jobs: Jobs,
+    revocations: Revocations,
     collations: Collations,
     parameters: Parameters,
     /// The value of `drain_until` when the primary last changed. That request is fulfilled.
@@ -151,6 +153,7 @@ impl Manager {
             running_step: None,
             message: None,
             jobs: Jobs::default(),
+            revocations: Revocations::default(),
             collations: Collations::default(),
             parameters: Parameters::default(),
             drained: None,
@@ -188,6 +191,8 @@ impl Manager {
         self.configure(&status)?;
         self.update_facts();
         self.run_jobs(&status);
+        let is_standby = status.probe.role == Role::Standby;
+        self.revocations.follow(&self.parts.local, &self.parts.inputs.borrow(), is_standby);
         let Parts { local, programs, volume, .. } = &self.parts;
         self.collations.follow(self.current_server(), local, programs, volume.pgdata());
         let step = decide::decide(&self.situation(&status));

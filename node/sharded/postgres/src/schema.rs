@@ -39,6 +39,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         ensure_user(&session, name, password).await.map_err(failed(&format!("user {name}")))?;
     }
     rights::lock_out_refused(&session, inputs).await.map_err(failed("users with unknown settings"))?;
+    rights::revoke_removed(&session, inputs).await.map_err(failed("removed rights"))?;
     rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
     rights::remove_levels_of_owners(&session, inputs).await.map_err(failed("owners"))?;
     rights::apply_predefined_roles(&session, inputs).await.map_err(failed("internal users"))?;
@@ -52,9 +53,11 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         let mut members = members.into_iter();
         let (what, role) = (format!("database {}", database.name), Level::Owner.role(&database.name));
         let has_restricted = !rights::restricted(inputs, &database.name).is_empty();
+        let needs_role =
+            rights::needs_owner_role(&session, inputs, &database.name).await.map_err(failed(&what))?;
         let owner = match members.next() {
             Some(user) => user.name.as_str(),
-            None if has_restricted => {
+            None if needs_role => {
                 rights::ensure_role(&session, &role).await.map_err(failed(&what))?;
                 &role
             }
@@ -88,6 +91,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             session.batch_execute(&read).await.map_err(failed(&what))?;
         }
         rights::grant(local, inputs, &database.name).await.map_err(failed(&what))?;
+        rights::grant_monitors(&session, inputs).await.map_err(failed("monitors"))?;
         for extension in &database.extensions {
             let what = format!("extension {extension} of database {}", database.name);
             extensions::ensure(local, &database.name, extension, owner).await.map_err(failed(&what))?;

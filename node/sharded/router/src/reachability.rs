@@ -54,11 +54,12 @@ impl Router {
 /// The name of a user who cannot log in at the primary, or an empty one.
 async fn missing_user(shards: &Shards, shard: u16) -> Result<String, QueryError> {
     let (settings, special) = (shards.settings.borrow().clone(), shards.users.special()?);
+    let additions = shards.users.additions()?;
     let mut queries = vec!["SELECT ''".to_owned()];
     for user in settings.users.iter().chain(special.keys()) {
         let applied = match special.get(user) {
             None => "true".into(),
-            Some(Entry::Known(access)) => rights::are_applied(user, access),
+            Some(Entry::Known(access)) => rights::are_applied(user, access, &additions.extra_rights_of(user)),
             // The operator reports the unknown settings.
             Some(Entry::Refused(_)) => continue,
         };

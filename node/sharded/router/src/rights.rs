@@ -3,7 +3,7 @@
 use std::io;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_client::rights::{Access, UserAccess};
+use quartet_client::rights::{Access, ExtraRights, MONITOR_ROLE, UserAccess};
 use quartet_pgwire::{SqlError, SqlState};
 
 use crate::instance::{Credentials, Instance, QueryError};
@@ -19,15 +19,20 @@ pub(crate) async fn connect(
     let rights = shards.users.access(&login.user)?;
     let mut instance = Instance::connect(target, &shards.topology, login).await?;
     if let Some(rights) = rights {
+        let databases = shards.users.additions()?.extra_rights_of(&login.user).databases(&rights.database);
+        let case = |name: &String| {
+            format!("WHEN {} THEN {}", escape_literal(name), has_level(&login.user, rights.access, name))
+        };
         let sql = format!(
-            "SET LOCAL statement_timeout = 0; SET LOCAL search_path = pg_catalog, pg_temp; SELECT current_database(), {}",
-            are_applied(&login.user, &rights)
+            "SET LOCAL statement_timeout = 0; SET LOCAL search_path = pg_catalog, pg_temp; \
+             SELECT current_database(), CASE current_database() {} ELSE false END",
+            databases.iter().map(case).collect::<Vec<_>>().join(" ")
         );
         match &instance.query(&sql).await?.concat()[..] {
-            [database, _] if *database != rights.database => {
+            [database, _] if !databases.contains(database) => {
                 let why = format!("permission denied for database \"{database}\"");
                 return Err(SqlError::fatal(SqlState::INSUFFICIENT_PRIVILEGE, why)
-                    .hint("This user can connect only to the database that spec.users names.")
+                    .hint("This user can connect only to its database and alsoDatabases in spec.users.")
                     .into());
             }
             [_, applied] if applied == "t" => {}
@@ -37,23 +42,39 @@ pub(crate) async fn connect(
     Ok(instance)
 }
 
-/// An SQL expression that is true if the user has exactly the level of these rights.
-pub(crate) fn are_applied(user: &str, rights: &UserAccess) -> String {
-    let oid = |name: &str| format!("to_regrole({})", escape_literal(&escape_identifier(name)));
-    let user = oid(user);
-    let is_no_owner = match rights.access {
+/// An SQL expression that is true if the user has all these rights. A login needs only the level in its own database, so
+/// an older manager that ignores `extra` locks nobody out.
+pub(crate) fn are_applied(user: &str, rights: &UserAccess, extra: &ExtraRights) -> String {
+    let databases = extra.databases(&rights.database);
+    let mut conditions: Vec<_> = databases.iter().map(|name| has_level(user, rights.access, name)).collect();
+    if rights.access != Access::Owner {
+        conditions.push(format!("{} = {}", is_member(user, MONITOR_ROLE), extra.monitor));
+    }
+    conditions.join(" AND ")
+}
+
+/// An SQL expression that is true if the user has exactly this level in the database.
+fn has_level(user: &str, access: Access, database: &str) -> String {
+    let is_no_owner = match access {
         Access::Owner => return "true".into(),
         // An import may have made it a member of the owner.
-        Access::Granted => format!("datdba <> {user}"),
-        Access::ReadWrite | Access::ReadOnly => format!("NOT pg_has_role({user}, datdba, 'MEMBER')"),
+        Access::Granted => format!("datdba <> {}", oid(user)),
+        Access::ReadWrite | Access::ReadOnly => format!("NOT pg_has_role({}, datdba, 'MEMBER')", oid(user)),
     };
 
     format!(
-        "(SELECT EXISTS (SELECT FROM pg_auth_members WHERE member = {user} AND roleid = {}) AND {is_no_owner} \
-         FROM pg_database WHERE datname = {})",
-        oid(&rights.access.role(&rights.database)),
-        escape_literal(&rights.database),
+        "(SELECT {} AND {is_no_owner} FROM pg_database WHERE datname = {})",
+        is_member(user, &access.role(database)),
+        escape_literal(database),
     )
+}
+
+fn is_member(user: &str, role: &str) -> String {
+    format!("EXISTS (SELECT FROM pg_auth_members WHERE member = {} AND roleid = {})", oid(user), oid(role))
+}
+
+fn oid(role: &str) -> String {
+    format!("to_regrole({})", escape_literal(&escape_identifier(role)))
 }
 
 pub(crate) fn not_applied(user: &str) -> String {

@@ -11,11 +11,15 @@ use crate::shards::Shards;
 
 /// Matches the names of unprivileged roles. The spec allows no space in the name of a user.
 pub(crate) const NAMES: &str = "'^quartet '";
+/// Matches the predefined roles and ours, whose rights no unprivileged role gets. A monitor can give its objects to the
+/// roles that it has, so those count as users: its code must not run with the rights of another owner.
+pub(crate) const NO_USERS: &str =
+    "'^(?!(pg_read_all_stats|pg_signal_backend|quartet monitor)$)(pg_|quartet )'";
 /// The two keys of an advisory lock.
 const LOCK: &str = "1903518066, -1";
 /// Without temporary objects, which every user can create.
 const OWNERS: &str = "WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_') \
-    SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND rolname !~ '^(pg_|quartet )' AND oid IN ( \
+    SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND rolname !~ {NO_USERS} AND oid IN ( \
     SELECT datdba FROM pg_database WHERE datname = current_database() \
     UNION SELECT nspowner FROM pg_namespace WHERE oid IN (TABLE schemas) \
     UNION SELECT typowner FROM pg_type WHERE typnamespace IN (TABLE schemas) \
@@ -25,15 +29,14 @@ const OWNERS: &str = "WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspnam
 
 /// Quoted names of roles, for the connection's database. Its own owner is first.
 pub(crate) async fn owners(admin: &mut Instance) -> Result<Vec<String>, QueryError> {
-    Ok(admin.query(OWNERS).await?.concat())
+    Ok(admin.query(&OWNERS.replace("{NO_USERS}", NO_USERS)).await?.concat())
 }
 
 /// The quoted name of a table's owner. `None` for a superuser, and if the table no longer exists.
 pub(crate) async fn owner(admin: &mut Instance, table: u32) -> Result<Option<String>, QueryError> {
-    // The predefined roles have rights that no owner may get.
     let sql = format!(
         "SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND oid = ( \
-         SELECT CASE WHEN pg_get_userbyid(relowner) ~ '^(pg_|quartet )' THEN datdba ELSE relowner END \
+         SELECT CASE WHEN pg_get_userbyid(relowner) ~ {NO_USERS} THEN datdba ELSE relowner END \
          FROM pg_class, pg_database WHERE pg_class.oid = {table} AND datname = current_database())"
     );
     Ok(admin.query(&sql).await?.concat().pop())

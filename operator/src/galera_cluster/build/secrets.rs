@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use quartet_client::{
-    additions::{self, Additions},
+    additions,
     galera::{Privileges, passwords},
     import::FILE,
 };
@@ -39,7 +39,7 @@ pub fn passwords(valid: &Valid, seen: &LiveCluster, fresh: &str, now: Timestamp)
     if !privileges.users.is_empty() {
         data.insert(Privileges::FILE.to_owned(), secrets::text(&json!(privileges).to_string()));
     }
-    let mut additions = Additions::default();
+    let mut additions = settings::extra_rights(valid);
     if let Some(import) = &valid.spec.import {
         additions.import_accept.clone_from(&import.accept);
         data.insert(FILE.to_owned(), secrets::text(&json!(import::request(valid, seen)).to_string()));

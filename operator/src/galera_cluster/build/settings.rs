@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use quartet_client::galera::{self, BegunFrom, Settings, UserPrivileges};
+use quartet_client::{
+    additions::Additions,
+    galera::{self, BegunFrom, Settings, UserPrivileges},
+    rights::ExtraRights,
+};
 use quartet_crds::{
     common::Access,
     duration::Duration,
@@ -105,6 +109,17 @@ pub(super) fn privileges(valid: &Valid) -> Vec<UserPrivileges> {
         .collect()
 }
 
+/// The additions with the users' extra rights, and nothing else.
+pub(super) fn extra_rights(valid: &Valid) -> Additions {
+    let mut additions = Additions::default();
+    for user in &valid.spec.users {
+        let database = user.database.as_deref().unwrap_or_default();
+        additions
+            .add_extra_rights(&user.name, ExtraRights::new(database, &user.also_databases, user.monitor));
+    }
+    additions
+}
+
 /// The console needs a database only if it may write. Reading the server's status needs no privileges.
 fn console_database(valid: &Valid) -> Option<String> {
     valid.console.as_ref().filter(|user| user.write).map(|_| DATABASE.to_owned())
@@ -117,7 +132,7 @@ pub fn schema(valid: &Valid) -> String {
         serde_json::to_string(&users(valid)).unwrap_or_default(),
     ];
     let privileges = privileges(valid).into_iter().map(|user| serde_json::json!(user).to_string());
-    hash(lists.into_iter().chain(privileges))
+    hash(lists.into_iter().chain(privileges).chain(extra_rights(valid).text()))
 }
 
 /// `wsrep_cluster_name`: unique for every cluster that ever existed. A member whose address belonged to a member of

@@ -301,6 +301,22 @@ fn an_earlier_manager_grants_nothing_to_a_reader_and_only_replication_restarts_m
 }
 
 #[test]
+fn extra_rights_change_the_schema_and_only_the_additions_have_them() {
+    let plain = valid(|spec| spec.users[0].access = quartet_crds::common::Access::ReadOnly);
+    let mut extended = plain.clone();
+    let user = &mut extended.spec.users[0];
+    (user.also_databases, user.monitor) = (vec!["beauty".into(), "test".into()], true);
+
+    assert_eq!(
+        text(&passwords_secret(&extended, &LiveCluster::default(), "fresh"), "additions.json"),
+        r#"{"extraRights":{"app":{"alsoDatabases":["test"],"monitor":true}}}"#
+    );
+    assert_eq!(settings::privileges(&extended), settings::privileges(&plain));
+    assert_ne!(settings::schema(&extended), settings::schema(&plain));
+    assert_eq!(settings::restart_hash(&extended), settings::restart_hash(&plain));
+}
+
+#[test]
 fn the_revision_increases_with_every_change_of_schema_or_passwords() {
     let at = |second| Timestamp::from_second(second).unwrap();
     let mut seen = LiveCluster::default();

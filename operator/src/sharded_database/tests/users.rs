@@ -36,6 +36,54 @@ fn a_granted_user_is_in_no_file_that_older_members_read() {
 }
 
 #[test]
+fn extra_rights_leave_the_entries_that_a_released_router_reads_as_they_are() {
+    let passwords =
+        |users| secret(&planned(&store(&json!({"users": users})), &nothing(2)), "store-passwords");
+    let plain = json!([
+        {"name": "app", "database": "app"},
+        {"name": "oncall", "database": "app", "access": "readOnly"},
+        {"name": "web", "database": "app", "access": "granted"},
+    ]);
+    let mut extended = plain.clone();
+    for (index, user) in extended.as_array_mut().unwrap().iter_mut().enumerate() {
+        (user["alsoDatabases"], user["monitor"]) = (json!(["test", "app", "test"]), json!(index > 0));
+    }
+
+    let files = ShardedDatabases::restore(&store(&json!({"users": extended})), &inputs(0)).unwrap();
+    let files = config_map(&files, None).data.unwrap();
+    let settings: quartet_client::database::Settings = serde_json::from_str(&files["settings.json"]).unwrap();
+    let owned: Vec<_> =
+        settings.users.iter().map(|user| (&user.name[..], user.database.as_deref())).collect();
+    assert_eq!(owned, [("app", Some("app")), ("app", Some("test"))]);
+
+    let (before, after) = (passwords(plain), passwords(extended));
+    assert_eq!(text(&after, rights::FILE), text(&before, rights::FILE));
+    let [before, after] = [before, after].map(|it| Additions::parse(&text(&it, additions::FILE)).unwrap());
+    assert_eq!(after.users, before.users);
+    assert_eq!(after.extra_rights_of("web"), rights::ExtraRights::new("app", &["test".into()], true));
+}
+
+#[test]
+fn owners_who_share_a_database_have_the_same_databases() {
+    let fault = |first: &[&str], second: &[&str], access| {
+        let users = json!([
+            {"name": "one", "database": first[0], "alsoDatabases": first[1..]},
+            {"name": "two", "database": second[0], "alsoDatabases": second[1..], "access": access},
+        ]);
+        let faults =
+            ShardedDatabases::validate(&store(&json!({"users": users})), &nothing(2), &inputs(0)).err();
+        faults.map(|faults| faults[0].field.clone())
+    };
+
+    assert_eq!(fault(&["a", "b", "c"], &["a", "c", "b"], "owner"), None);
+    assert_eq!(fault(&["a", "b"], &["c", "d"], "owner"), None);
+    for second in [&["a"][..], &["b"], &["b", "a"], &["c", "b"]] {
+        assert_eq!(fault(&["a", "b"], second, "owner").as_deref(), Some("spec.users[1].alsoDatabases"));
+        assert_eq!(fault(&["a", "b"], second, "readWrite"), None);
+    }
+}
+
+#[test]
 fn a_given_password_gets_a_connection_secret_unless_its_name_is_taken() {
     let store =
         store(&json!({"users": [{"name": "app", "database": "app", "passwordSecretRef": {"name": "mine"}}]}));

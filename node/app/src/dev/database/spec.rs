@@ -124,10 +124,14 @@ impl TryFrom<String> for Time {
 struct User {
     name: String,
     database: Option<String>,
+    #[serde(default)]
+    also_databases: Vec<String>,
     #[serde(default, deserialize_with = "any_case")]
     access: rights::Access,
     #[serde(default)]
     replication: bool,
+    #[serde(default)]
+    monitor: bool,
     password_secret_ref: Option<SecretKey>,
     /// The password from the Secret.
     #[serde(skip)]
@@ -173,5 +177,13 @@ impl Spec {
 impl User {
     fn database(&self) -> &str {
         self.database.as_ref().unwrap_or(&self.name)
+    }
+
+    fn extra_rights(&self) -> rights::ExtraRights {
+        rights::ExtraRights::new(self.database(), &self.also_databases, self.monitor)
+    }
+
+    fn databases(&self) -> Vec<String> {
+        self.extra_rights().databases(self.database())
     }
 }

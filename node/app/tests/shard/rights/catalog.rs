@@ -62,10 +62,11 @@ const GRANTED: &str = "SELECT privilege_type || ' ' || name FROM ( \
     WHERE relnamespace = 'quartet'::regnamespace \
     UNION ALL SELECT proname, coalesce(proacl, acldefault('f', proowner)) FROM pg_proc \
     WHERE pronamespace = 'quartet'::regnamespace AND prosecdef) AS objects (name, list), aclexplode(list) WHERE grantee = 0";
-/// Only the user that shows running queries has a predefined role.
+/// Only the user that shows running queries and the role of monitors have predefined roles.
 const TOO_POWERFUL: &str = "SELECT format('%s is in %s', member::regrole, roleid::regrole) FROM pg_auth_members \
     WHERE member >= 16384 AND roleid < 16384 \
-    AND (pg_get_userbyid(member), pg_get_userbyid(roleid)) <> ('quartet-console-activity', 'pg_read_all_stats') \
+    AND (pg_get_userbyid(member), pg_get_userbyid(roleid)) NOT IN (('quartet-console-activity', 'pg_read_all_stats'), \
+    ('quartet monitor', 'pg_read_all_stats'), ('quartet monitor', 'pg_signal_backend')) \
     UNION ALL SELECT rolname || ' is a superuser' FROM pg_roles WHERE rolsuper AND rolname <> 'quartet'";
 
 /// All that the lists above do not allow.

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod extensions;
+mod extra;
 mod granted;
 mod locks;
 mod logins;
@@ -9,21 +10,22 @@ mod recorder;
 mod row_security;
 mod sessions;
 
-use quartet_client::rights::Access;
 use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
+use quartet_client::rights::{Access, ExtraRights};
 use quartet_test_support::until;
 use serde_json::json;
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout};
 use super::instance::Instance;
-use super::users::{edit, set_levels, set_users};
+use super::users::{edit, set_levels, set_rights, set_users};
 
 const LEVELS: [Level; 3] = [Owner, ReadWrite, ReadOnly];
 const OWNER: &str = "app";
 const WRITER: &str = "second-user";
 const READER: &str = "cdc";
 const GRANTED: &str = "web";
+const MONITOR: &str = "oncall";
 const CONSOLE: &str = "quartet-console";
 
 /// Two shards, which have the keys below 100 and the others. No process runs yet.
@@ -44,6 +46,17 @@ fn with_granted(cluster: &Cluster) {
         (GRANTED, Access::Granted),
     ];
     set_users(cluster, &users);
+}
+
+/// Sets the three users with their [`LEVELS`], and a reader who may be a monitor.
+fn with_monitor(cluster: &Cluster, is_monitor: bool) {
+    let users = [
+        (OWNER, Access::Owner, ExtraRights::default()),
+        (WRITER, Access::ReadWrite, ExtraRights::default()),
+        (READER, Access::ReadOnly, ExtraRights::default()),
+        (MONITOR, Access::ReadOnly, ExtraRights::new("app", &[], is_monitor)),
+    ];
+    set_rights(cluster, &users);
 }
 
 /// Adds the users of a console that only reads, as the operator does.

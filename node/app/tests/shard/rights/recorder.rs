@@ -4,7 +4,9 @@ use quartet_client::import::Phase;
 use quartet_test_support::{until, until_true};
 use serde_json::json;
 
-use super::{CONSOLE, LEVELS, OWNER, READER, WRITER, add_console, catalog, superuser, texts};
+use super::{
+    CONSOLE, LEVELS, MONITOR, OWNER, READER, WRITER, add_console, catalog, superuser, texts, with_monitor,
+};
 use crate::bucket::{Server, back_up, checked, set_target};
 use crate::shard::backups::{KIND, begin, version, waiting};
 use crate::shard::cluster::{Cluster, Layout, connect_as};
@@ -19,6 +21,10 @@ const SETTINGS: &str = "ALTER DATABASE app SET search_path = shadow, public, pg_
 /// A table of a second author, who must not gain the rights of the first.
 const OF_WRITER: &str = "CREATE TABLE public.notes (id int PRIMARY KEY); \
     CREATE INDEX ON public.notes ((id + public.record('second-user', 'index of another user')))";
+/// A monitor gives its table to one of PostgreSQL's own roles.
+const OF_MONITOR: &str = "CREATE TABLE public.watched (id int PRIMARY KEY); \
+    CREATE INDEX ON public.watched ((id + public.record('oncall', 'index of a monitor'))); \
+    ALTER TABLE public.watched OWNER TO pg_signal_backend";
 /// The test's own superuser runs this in `Move::end`, with the owner's search path.
 const OF_FIXTURE: &str =
     "slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'move'";
@@ -37,13 +43,20 @@ fn check_logs(instances: &[Vec<Instance>]) -> String {
 async fn start() -> Cluster {
     let init_sql = "RESET ROLE; CREATE TABLE public.items (id int PRIMARY KEY); GRANT ALL ON items TO app";
     let mut cluster = Cluster::new(&Layout { shards: vec![1], init_sql, ..Layout::default() });
-    set_levels(&cluster, LEVELS);
+    with_monitor(&cluster, true);
     add_console(&cluster);
     cluster.start_all().await;
 
     let owner = session(&cluster, OWNER).await;
     owner.batch_execute(OBJECTS).await.unwrap();
-    owner.batch_execute("GRANT CREATE ON SCHEMA public TO \"second-user\"").await.unwrap();
+    owner
+        .batch_execute("GRANT CREATE ON SCHEMA public TO \"second-user\", oncall, pg_signal_backend")
+        .await
+        .unwrap();
+    until("the monitor has a table", async || {
+        session(&cluster, MONITOR).await.batch_execute(OF_MONITOR).await.ok()
+    })
+    .await;
     session(&cluster, WRITER).await.batch_execute(OF_WRITER).await.unwrap();
     owner.batch_execute(SETTINGS).await.unwrap();
     cluster
@@ -142,25 +155,28 @@ async fn no_code_gains_rights_in_a_move_or_when_tables_are_distributed() {
     check_logs(&moving.cluster.shards);
     assert!(moving.end(false).await);
 
-    // Empty tables of three owners need no move. The first hides its table from itself.
+    // Empty tables of four owners need no move. The first hides its table from itself.
     let hide =
         "ALTER TABLE later ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; REVOKE ALL ON later FROM app";
     session(&cluster, OWNER).await.batch_execute(hide).await.unwrap();
-    operator::set(&cluster, &json!({"referenceTables": ["countries", "later", "items", "notes"]}));
+    operator::set(&cluster, &json!({"referenceTables": ["countries", "later", "items", "notes", "watched"]}));
     let server = superuser(&cluster.shards[1][0]).await;
     assert_eq!(catalog::unlisted(&server).await, [""; 0]);
     let guarded = "SELECT conrelid::regclass::text FROM pg_constraint WHERE conname = 'quartet_shard'";
-    until_true("all tables are distributed", async || texts(&server, guarded).await.len() == 6).await;
+    until_true("all tables are distributed", async || texts(&server, guarded).await.len() == 7).await;
 
     call_with_temporary_types(cluster.shards[1][0].port, OWNER, "parts").await;
     offer_a_cursor(&cluster.shards[1][0]).await;
     let records = check_logs(&cluster.shards);
-    assert!(records.contains("index of another user as quartet guard "), "{records}");
+    for place in ["index of another user", "index of a monitor"] {
+        assert!(records.contains(&format!("{place} as quartet guard ")), "{records}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_code_gains_rights_in_an_import() {
     let mut import = Import::start(&format!("{OBJECTS}; {SETTINGS}"), 1).await;
+    with_monitor(&import.cluster, true);
     add_console(&import.cluster);
     let has_ended = |phase| phase <= Phase::Blocked || phase == Phase::Done;
     let progress = import.until(|it| it.phase == Phase::Following || has_ended(it.phase)).await;
@@ -172,5 +188,7 @@ async fn no_code_gains_rights_in_an_import() {
     assert_eq!(progress.phase, Phase::Done, "{progress:?}");
     let console = session(&import.cluster, CONSOLE).await;
     until("the console reads", async || console.batch_execute("TABLE pairs").await.ok()).await;
+    let is_monitor = "SELECT pg_has_role('oncall', 'pg_signal_backend', 'USAGE')::pg_catalog.text";
+    assert_eq!(texts(&superuser(&import.cluster.shards[0][0]).await, is_monitor).await, ["true"]);
     assert!(check_logs(&import.cluster.shards).contains("recorded: materialized view as "));
 }

@@ -160,17 +160,19 @@ pub(crate) fn check_support(
 
 /// Rejects changes of what the resource and the routers decide.
 fn check_not_owned(node: &NodeEnum) -> Result<(), SqlError> {
-    let in_spec = "The databases are those in spec.databases of the ShardedDatabase.";
     Err(match node {
         NodeEnum::AlterRoleStmt(alter) if alter.options.iter().any(is_password) => {
             unsupported("changing a password in SQL", "Change it in the user's Secret.")
         }
-        NodeEnum::CreatedbStmt(_) | NodeEnum::DropdbStmt(_) => {
-            unsupported("creating or dropping a database", in_spec)
-        }
-        NodeEnum::RenameStmt(it) if it.rename_type() == ObjectType::ObjectDatabase => {
-            unsupported("renaming a database", in_spec)
-        }
+        NodeEnum::CreatedbStmt(_) | NodeEnum::DropdbStmt(_) => unsupported(
+            "creating or dropping a database",
+            "Add the database to spec.databases of the ShardedDatabase, and to alsoDatabases of this user in spec.users. \
+             Then let the program use it without creating or dropping it.",
+        ),
+        NodeEnum::RenameStmt(it) if it.rename_type() == ObjectType::ObjectDatabase => unsupported(
+            "renaming a database",
+            "The databases are those in spec.databases of the ShardedDatabase.",
+        ),
         NodeEnum::AlterDatabaseStmt(_) => unsupported(
             "changing the options of a database",
             "The routers limit the connections. ALTER DATABASE … SET works.",

@@ -7,6 +7,7 @@
 //! The role of `granted` has none, and its users keep what SQL has given them.
 
 mod blockers;
+mod extra;
 
 use std::time::Duration;
 
@@ -17,26 +18,29 @@ use quartet_client::rights::Access;
 use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
 pub(crate) use blockers::end_blockers;
+pub(crate) use extra::{Revocations, grant_monitors, revoke_removed};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The users `$1` who are not members of exactly their roles `$2`, or who own the database.
-const LOWERED: &str = "SELECT ARRAY(SELECT name FROM unnest($1::text[], $2::text[]) AS users (name, role) \
-    JOIN pg_roles ON rolname = name \
-    WHERE ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = pg_roles.oid) <> ARRAY[role] \
-    OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database()))";
-/// Those of the `granted` users `$1` who had another level than that of the role `$2`. A role that cannot log in has had none.
+/// Those of the `granted` users `$1` who had another level than `$2` lists. A role that cannot log in has had none.
 const NEWLY_GRANTED: &str = "SELECT ARRAY(SELECT rolname::text FROM pg_roles, LATERAL (SELECT ARRAY(\
-    SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members \
+    SELECT format('%s %s', rolname, pg_get_userbyid(roleid)) FROM pg_auth_members \
     WHERE member = pg_roles.oid AND pg_get_userbyid(roleid) ~ '^(readOnly|readWrite|granted):')) AS has (levels) \
-    WHERE rolname = ANY ($1::text[]) AND (rolcanlogin AND levels <> ARRAY[$2::text] \
+    WHERE rolname = ANY ($1::text[]) AND (rolcanlogin AND (levels = '{}' OR NOT levels <@ $2::text[]) \
     OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database())))";
+/// Those of the users `$1` who have the rights of this database's owner, unless that is `$2`.
+const LEAVING: &str = "SELECT ARRAY(SELECT rolname::text FROM pg_roles, pg_database WHERE datname = current_database() \
+    AND rolname = ANY ($1::text[]) AND NOT rolsuper AND pg_get_userbyid(datdba) <> $2::text \
+    AND pg_has_role(pg_roles.oid, datdba, 'MEMBER'))";
 /// The users `$1`, and those whose sessions have one of them as their role.
 const AFFECTED: &str = "SELECT $1::text[] || ARRAY(SELECT pg_get_userbyid(member)::text FROM pg_auth_members \
     WHERE pg_get_userbyid(roleid) = ANY ($1))";
 /// A session keeps a role that it has set, also after its user has lost the membership.
 const END_SESSIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY ($1::text[])";
+/// The sessions of the users `$1`, and those of the users `$2` in this database.
+const END_SESSIONS_HERE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+    WHERE usename = ANY ($1::text[]) OR usename = ANY ($2::text[]) AND datname = current_database()";
 /// The statements that add the users `$2` to the role `$1`.
 const ADD_MEMBERS: &str = "SELECT format('GRANT %I TO %I', $1::text, rolname) FROM pg_roles WHERE rolname = ANY ($2::text[]) \
     AND NOT EXISTS (SELECT FROM pg_auth_members WHERE member = pg_roles.oid AND pg_get_userbyid(roleid) = $1)";
@@ -44,8 +48,10 @@ const ADD_MEMBERS: &str = "SELECT format('GRANT %I TO %I', $1::text, rolname) FR
 /// The restricted users of a database that have been created.
 pub(crate) fn restricted(inputs: &Inputs, database: &str) -> Vec<(String, Access)> {
     let users = inputs.special_users().into_iter().filter_map(|(name, entry)| {
-        let user = entry.known().filter(|user| user.database == database && user.access != Access::Owner)?;
-        inputs.passwords.contains_key(&name).then_some((name, user.access))
+        let user = entry.known().filter(|user| user.access != Access::Owner)?;
+        let databases = inputs.additions.extra_rights_of(&name).databases(&user.database);
+        let is_here = databases.iter().any(|own| own == database);
+        (is_here && inputs.passwords.contains_key(&name)).then_some((name, user.access))
     });
     users.collect()
 }
@@ -142,6 +148,22 @@ pub(crate) async fn apply_predefined_roles(session: &Session, inputs: &Inputs) -
     run_all(session, session.query(changes, &[&observers]).await?).await
 }
 
+/// Whether a database without owners needs the role of that level. It then keeps the objects, so that a former owner who is
+/// still a user loses them.
+pub(crate) async fn needs_owner_role(
+    session: &Session,
+    inputs: &Inputs,
+    database: &str,
+) -> Result<bool, SqlError> {
+    let mut holders: Vec<_> = inputs.passwords.keys().cloned().collect();
+    holders.push(Access::Owner.role(database));
+
+    let is_held = "SELECT FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
+        WHERE datname = $1 AND rolname = ANY ($2::text[]) AND NOT rolsuper";
+    Ok(session.query_opt(is_held, &[&database, &holders]).await?.is_some()
+        || !restricted(inputs, database).is_empty())
+}
+
 /// Gives the database and the objects of its previous owner to `owner`, and takes their earlier rights from users with a new level.
 pub(crate) async fn transfer(
     local: &Local,
@@ -154,23 +176,36 @@ pub(crate) async fn transfer(
         restricted(inputs, database).into_iter().filter(|(_, level)| *level != Access::Granted);
     let (names, roles): (Vec<_>, Vec<_>) =
         with_privileges.map(|(name, level)| (name, level.role(database))).unzip();
-    let lowered: Vec<String> = session.query_one(LOWERED, &[&names, &roles]).await?.try_get(0)?;
+    let kept = extra::memberships(inputs);
+    let (mut lowered, mut changed) = (Vec::<String>::new(), Vec::<String>::new());
+    for row in session.query(include_str!("lowered.sql"), &[&names, &roles, &kept]).await? {
+        lowered.push(row.try_get(0)?);
+        if row.try_get(1)? {
+            changed.push(row.try_get(0)?);
+        }
+    }
 
     let granted = members(inputs, database, Access::Granted);
-    let granted_role = Access::Granted.role(database);
     let newly_granted: Vec<String> =
-        session.query_one(NEWLY_GRANTED, &[&granted, &granted_role]).await?.try_get(0)?;
+        session.query_one(NEWLY_GRANTED, &[&granted, &kept]).await?.try_get(0)?;
 
-    let changed = [&lowered[..], &newly_granted[..]].concat();
+    let is_owner = |name: &str| {
+        let mut owners = inputs.settings.users.iter().filter(|user| !user.reads_only);
+        owners.any(|user| user.name == name && user.database.as_deref() == Some(database))
+    };
+    let others: Vec<_> = inputs.passwords.keys().filter(|name| !is_owner(name)).collect();
+    let leaving: Vec<String> = session.query_one(LEAVING, &[&others, &owner]).await?.try_get(0)?;
+
+    changed.extend_from_slice(&newly_granted);
     let affected: Vec<String> = session.query_one(AFFECTED, &[&changed]).await?.try_get(0)?;
     let arguments = "SELECT set_config('quartet.owner', $1, false), set_config('quartet.lowered', $2::text[]::text, false), \
-        set_config('quartet.granted', $3::text[]::text, false)";
-    session.execute(arguments, &[&owner, &lowered, &newly_granted]).await?;
+        set_config('quartet.granted', $3::text[]::text, false), set_config('quartet.kept', $4::text[]::text, false)";
+    session.execute(arguments, &[&owner, &lowered, &newly_granted, &kept]).await?;
 
     // The first time releases their locks.
-    session.execute(END_SESSIONS, &[&affected]).await?;
+    session.execute(END_SESSIONS_HERE, &[&affected, &leaving]).await?;
     session.batch_execute(&format!("DO {}", escape_literal(include_str!("transfer.sql")))).await?;
-    session.execute(END_SESSIONS, &[&affected]).await?;
+    session.execute(END_SESSIONS_HERE, &[&affected, &leaving]).await?;
     Ok(())
 }
 

@@ -4,6 +4,8 @@ DECLARE
     owner regrole := quote_ident(current_setting('quartet.owner'));
     lowered regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.lowered')::text[]));
     granted regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.granted')::text[]));
+    -- The memberships that the settings give, such as those for a user's other databases, as `USER ROLE`.
+    kept text[] := current_setting('quartet.kept');
     previous oid := (SELECT datdba FROM pg_database WHERE datname = current_database());
     were_owners regrole[] := ARRAY(SELECT role FROM unnest(granted) AS role WHERE pg_has_role(role, previous, 'MEMBER'));
     others text[];
@@ -13,6 +15,7 @@ BEGIN
     FOR command IN SELECT format('REVOKE %s FROM %s CASCADE; ALTER ROLE %2$s IN DATABASE %I RESET role', roleid::regrole, member::regrole, current_database())
         FROM pg_auth_members WHERE roleid = ANY (were_owners) AND roleid = previous OR member = ANY (granted)
             AND (roleid IN (SELECT datdba FROM pg_database) OR pg_get_userbyid(roleid) ~ '^(readOnly|readWrite|granted):')
+            AND format('%s %s', pg_get_userbyid(member), pg_get_userbyid(roleid)) <> ALL (kept)
     LOOP
         EXECUTE command;
     END LOOP;
@@ -33,7 +36,13 @@ BEGIN
     END LOOP;
     FOREACH command IN ARRAY others || format('ALTER DATABASE %I OWNER TO %s', current_database(), owner) || ARRAY(
         SELECT format('REVOKE %s FROM %s CASCADE; ALTER ROLE %2$s IN DATABASE %I RESET role', roleid::regrole, member::regrole, current_database())
-        FROM pg_auth_members WHERE member = ANY (lowered) OR roleid = ANY (lowered)
+        FROM pg_auth_members WHERE roleid = ANY (lowered)
+            OR member = ANY (lowered) AND format('%s %s', pg_get_userbyid(member), pg_get_userbyid(roleid)) <> ALL (kept)
+        -- The membership may have ended with another database.
+        UNION SELECT format('ALTER ROLE %s IN DATABASE %I RESET role', setrole::regrole, datname)
+        FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase
+        WHERE datname = current_database() AND 'role=' || pg_get_userbyid(previous) = ANY (setconfig)
+            AND CASE WHEN setrole <> 0 THEN previous <> owner OR NOT pg_has_role(setrole, previous, 'MEMBER') END
         UNION SELECT format('REVOKE ALL ON %s FROM %s CASCADE', object, refobjid::regrole)
         FROM pg_shdepend, pg_database, LATERAL (SELECT CASE
             WHEN (dbid, classid) = (oid, 'pg_class'::regclass) THEN objid::regclass::text

@@ -7,6 +7,9 @@ WITH schemas AS (
     WHERE deptype = 'o' AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     -- PostgreSQL does not record what its first superuser owns. On the source of an import, that is not ours.
     UNION SELECT 10, name FROM schemas WHERE pg_get_userbyid(10) <> 'quartet'
+    -- Nor does it record that for the predefined roles, to which a monitor can give its tables.
+    UNION SELECT relowner, relnamespace::regnamespace::text FROM pg_class
+    WHERE pg_get_userbyid(relowner) IN ('pg_read_all_stats', 'pg_signal_backend')
 ), closed AS (
     SELECT oid, proowner FROM pg_proc WHERE oid >= 16384 AND prosecdef AND NOT has_function_privilege('public', oid, 'EXECUTE')
 ), needs (owner, statement) AS (

@@ -16,7 +16,7 @@ use super::run::{SETTINGS, number, rows};
 use super::subscriptions::version;
 use crate::instance::{Instance, QueryError};
 use crate::shards::Shards;
-use crate::unprivileged;
+use crate::unprivileged::{self, NO_USERS};
 
 /// The tables and materialized views that move, with the name of each `owner`.
 pub(super) const RELATIONS: &str = "SELECT *, pg_get_userbyid(relowner)::text AS owner FROM pg_class AS t \
@@ -107,7 +107,7 @@ pub(super) async fn user_of(admin: &mut Instance, owner: &str) -> Result<Option<
     let sql = format!(
         "SELECT pg_roles.oid::regrole FROM pg_roles, pg_database WHERE datname = current_database() \
          AND (rolname = {owner} OR {owner} = 'pg_database_owner' AND pg_roles.oid = datdba) \
-         AND NOT rolsuper AND rolname !~ '^(pg_|quartet )'"
+         AND NOT rolsuper AND rolname !~ {NO_USERS}"
     );
     Ok(admin.query(&sql).await?.concat().pop())
 }

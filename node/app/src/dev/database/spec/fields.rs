@@ -26,7 +26,7 @@ const NEWER_FIELDS: [&str; 6] = [
     "/moves/giveUpAfter",
     "/moves/allowRefusedCode",
 ];
-const NEWER_USER_FIELDS: [&str; 2] = ["access", "replication"];
+const NEWER_USER_FIELDS: [&str; 4] = ["access", "alsoDatabases", "monitor", "replication"];
 
 /// Values that the schema does not allow.
 #[derive(Default)]

@@ -7,6 +7,7 @@ use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use quartet_client::database::{INTERNAL_USER, VERSIONS};
 use quartet_client::parameters;
+use quartet_client::rights::{self, Access};
 use quartet_console::fleet::ACTIVITY_USER;
 use quartet_input::text;
 use serde::Deserialize;
@@ -131,7 +132,11 @@ impl Spec {
             let is_reserved = RESERVED_USERS.contains(&name.as_str()) || name.starts_with("pg_");
             ensure!(!is_reserved, "spec.users[{index}].name: {name:?} is reserved; choose another name");
         }
-        Ok(())
+
+        let owners = self.users.iter().enumerate().filter(|(_, user)| user.access == Access::Owner);
+        let owners: Vec<_> =
+            owners.map(|(index, user)| (index, user.name.as_str(), user.databases())).collect();
+        rights::check_owners(&owners).map_err(|(field, why)| anyhow::anyhow!("{field}: {why}"))
     }
 }
 
@@ -227,6 +232,15 @@ mod tests {
             let why =
                 refused(&format!("{{databases: [{{name: a}}], users: [{{name: {name}, database: a}}]}}"));
             assert!(why.contains("spec.users[0].name"), "{why}");
+        }
+        for (user, why) in [
+            ("monitor: true", "monitor is not allowed for an owner"),
+            ("alsoDatabases: [c]", "alsoDatabases must be one of databases"),
+            ("alsoDatabases: [a]", "spec.users[1].alsoDatabases: \"a\" and \"b\" are both owners of \"a\""),
+        ] {
+            let users = format!("[{{name: a, database: a}}, {{name: b, database: b, {user}}}]");
+            let error = refused(&format!("{{databases: [{{name: a}}, {{name: b}}], users: {users}}}"));
+            assert!(error.contains(why), "{error}");
         }
         assert!(refused("{sharding: [{table: t, column: id}]}").contains("exactly one of"));
         assert!(

@@ -74,9 +74,7 @@ impl Spec {
 
     /// Checks that an import which is not done yet can fill this database.
     pub(in crate::dev::database) fn check_import(&self, database: &str) -> anyhow::Result<()> {
-        let owners = self.settings().users;
-        let has_owner =
-            self.users.iter().any(|user| user.database() == database && owners.contains(&user.name));
+        let has_owner = self.owners().any(|user| user.databases().iter().any(|own| own == database));
         let has_init_sql =
             self.databases.iter().any(|known| known.name == database && known.init_sql.is_some());
         Request::check_target(self.shards, has_owner, has_init_sql)

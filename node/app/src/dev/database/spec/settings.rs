@@ -33,10 +33,10 @@ impl Spec {
 
     /// Settings for the instance managers.
     pub(in crate::dev::database) fn inputs(&self, access: &Access) -> Inputs {
-        let user = |user: &User| database::User {
-            name: user.name.clone(),
-            database: user.database.clone(),
-            reads_only: false,
+        let entries = |user: &User| {
+            let others = user.extra_rights().also_databases.into_iter().map(Some);
+            let entry = |database| database::User { name: user.name.clone(), database, reads_only: false };
+            std::iter::once(user.database.clone()).chain(others).map(entry).collect::<Vec<_>>()
         };
         let lease = self
             .failover
@@ -48,7 +48,7 @@ impl Spec {
             apply_delay_ms: self.apply_delay_ms(),
             topology: access.members.clone(),
             databases: self.databases.clone(),
-            users: self.owners().map(user).collect(),
+            users: self.owners().flat_map(entries).collect(),
             parameters: parameters::read(&self.parameters)
                 .unwrap_or_default()
                 .into_iter()
@@ -78,6 +78,9 @@ impl Spec {
         let (rights, mut additions) =
             rights::split(self.users.iter().map(|user| (user.name.clone(), access(user))));
 
+        for user in &self.users {
+            additions.add_extra_rights(&user.name, user.extra_rights());
+        }
         additions.import_accept = self.import.iter().flat_map(|import| import.accept.clone()).collect();
         (rights, additions)
     }
