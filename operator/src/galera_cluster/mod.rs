@@ -66,6 +66,7 @@ impl Kind for GaleraClusters {
 
     const LABEL: &'static str = LABEL;
     const RESTORES_TO_TIME: bool = true;
+    const COMPRESSES_BACKUPS: bool = true;
 
     async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, Failure> {
         observe::observe(ctx, obj).await

@@ -2,6 +2,7 @@
 //! at every single request. The resource still reaches its desired state, and no operation runs twice.
 
 pub(crate) mod api;
+mod backup_options;
 mod caches;
 mod changes;
 mod common_fields;
