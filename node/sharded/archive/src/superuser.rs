@@ -8,3 +8,11 @@ pub const UNDO_USERS_SETTINGS: &str = "SELECT set_config(name, boot_val, false) 
 
 /// A query for the OIDs of the relations on which an access level must have no privilege.
 pub const DETOURS: &str = include_str!("detours.sql");
+
+/// In the database `postgres`: a notification on this channel makes a manager look for missing extensions at once.
+///
+/// The `application_name` of its listening session is this name, a space, and the [`NOW_US`] at which its last complete
+/// check began.
+pub const EXTENSIONS_CHANNEL: &str = "quartet_extensions";
+/// An expression for the server's time.
+pub const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";

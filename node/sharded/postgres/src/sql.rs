@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_archive::superuser::UNDO_USERS_SETTINGS;
@@ -11,8 +12,9 @@ use quartet_security::{Security, resolver};
 use quartet_topology::message::{Id, Role};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio_postgres::{Client, Config, NoTls, Row};
+use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SqlError {
@@ -51,6 +53,8 @@ pub(crate) struct Local {
 /// A connection. It is closed when this is dropped.
 pub(crate) struct Session {
     client: Client,
+    /// Woken by the notifications that it listens to.
+    pub(crate) notification: Arc<Notify>,
     _task: JoinSet<()>,
 }
 
@@ -148,18 +152,26 @@ async fn log_in<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     config.application_name("quartet");
     let connecting = async { Ok::<_, SqlError>(config.connect_raw(stream.await?, NoTls).await?) };
     let connecting = tokio::time::timeout(within, connecting);
-    let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
+    let (client, mut connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
     let has_timeout = connection.parameter("server_version").is_some_and(has_transaction_timeout);
+
+    let notification = Arc::new(Notify::new());
+    let waker = notification.clone();
     let mut task = JoinSet::new();
     task.spawn(async move {
-        // The client returns the error to its user.
-        let _ = connection.await;
+        // The client returns an error to its user.
+        while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+            if matches!(message, AsyncMessage::Notification(_)) {
+                waker.notify_one();
+            }
+        }
     });
+
     if has_timeout {
         let set = tokio::time::timeout(within, client.batch_execute("SET transaction_timeout = 0"));
         set.await.map_err(|_| SqlError::Timeout)??;
     }
-    Ok(Session { client, _task: task })
+    Ok(Session { client, notification, _task: task })
 }
 
 /// State of a server.

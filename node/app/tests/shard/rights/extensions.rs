@@ -1,5 +1,7 @@
 //! An extension is added to a database in which the owner has put objects.
 
+mod dropped;
+
 use quartet_test_support::until;
 use serde_json::json;
 

@@ -26,6 +26,21 @@ pub struct ConcurrentIndex {
 }
 
 impl Statement {
+    /// Whether it may drop an extension, or bring back the schema `public`, in which those of the spec are created.
+    pub fn concerns_extensions(&self) -> bool {
+        match &self.node {
+            NodeEnum::DropStmt(drop) => {
+                matches!(drop.remove_type(), ObjectType::ObjectExtension | ObjectType::ObjectSchema)
+            }
+            NodeEnum::DropOwnedStmt(_) => true,
+            NodeEnum::CreateSchemaStmt(create) => create.schemaname == "public",
+            NodeEnum::RenameStmt(rename) => {
+                rename.rename_type() == ObjectType::ObjectSchema && rename.newname == "public"
+            }
+            _ => false,
+        }
+    }
+
     pub fn concurrent_index(&self) -> Option<ConcurrentIndex> {
         let NodeEnum::IndexStmt(index) = &self.node else { return None };
         let table = index.relation.as_ref().filter(|_| index.concurrent)?;

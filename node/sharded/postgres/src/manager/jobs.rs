@@ -35,6 +35,7 @@ pub(super) struct Jobs {
     pub(super) synced: u64,
     passwords: JoinSet<()>,
     privileges: JoinSet<()>,
+    extensions: JoinSet<()>,
     blockers: JoinSet<()>,
     problems: JoinSet<()>,
     /// The result of `problems`.
@@ -69,6 +70,9 @@ impl Manager {
         if let Some(applied) = &self.jobs.applied {
             keep_running(&mut self.jobs.privileges, "cannot grant privileges", || {
                 rights::keep(local.clone(), applied.clone())
+            });
+            keep_running(&mut self.jobs.extensions, "cannot look for missing extensions", || {
+                schema::extensions::keep(local.clone(), applied.settings.databases.clone())
             });
         }
         keep_running(&mut self.jobs.blockers, "cannot check who holds Quartet's locks", || {
@@ -109,6 +113,7 @@ impl Manager {
         if self.jobs.schema.is_empty() && self.jobs.applied.as_ref() != Some(&inputs) {
             let (local, again) = (self.parts.local.clone(), self.jobs.schema_error.is_some());
             (self.jobs.applied, self.jobs.privileges) = (None, JoinSet::new());
+            self.jobs.extensions = JoinSet::new();
             let shard = self.parts.options.shard;
             self.jobs.schema.spawn(async move {
                 crate::moves::until_open(&local, shard).await;

@@ -4,23 +4,50 @@
 -- user's function or operator could be a better match than the one that it means. So these schemas are renamed, and each
 -- gets a stand-in with the superuser's objects. Afterwards all objects go back. No other session sees any of that.
 DECLARE
+    extensions name[];
+    schemas name[];
+    wanted name;
     hidden oid[];
     names name[];
     stand_ins oid[] := '{}';
     place record;
     number int;
 BEGIN
+    -- Shorter than the default `deadlock_timeout`, so that this transaction gives way, and not a user's.
+    SET LOCAL lock_timeout = '500ms';
     LOCK pg_extension, pg_namespace IN SHARE ROW EXCLUSIVE MODE;
+
     WITH RECURSIVE needed (name) AS (
         SELECT current_setting('quartet.extension')::name COLLATE "C"
         UNION SELECT unnest(requires) FROM needed JOIN pg_available_extension_versions USING (name)
     )
+    SELECT array_agg(DISTINCT name), array_agg(DISTINCT schema) FILTER (WHERE schema IS NOT NULL) || 'public'::name
+    INTO extensions, schemas FROM needed LEFT JOIN pg_available_extension_versions USING (name);
+
+    -- The lock does not wait for DDL that has run, but not committed yet. Such DDL could bring a user's schema into the
+    -- search path at any moment. An insert of the same name waits for it, and is undone.
+    FOREACH wanted IN ARRAY extensions LOOP
+        BEGIN
+            INSERT INTO pg_extension (oid, extname, extowner, extnamespace, extrelocatable, extversion) VALUES (0, wanted, 0, 0, false, '');
+            RAISE unique_violation;
+        EXCEPTION WHEN unique_violation THEN NULL;
+        END;
+    END LOOP;
+    FOREACH wanted IN ARRAY schemas LOOP
+        BEGIN
+            INSERT INTO pg_namespace (oid, nspname, nspowner) VALUES (0, wanted, 0);
+            RAISE unique_violation;
+        EXCEPTION WHEN unique_violation THEN NULL;
+        END;
+    END LOOP;
+
     SELECT array_agg(oid), array_agg(nspname) INTO hidden, names FROM pg_namespace
-    WHERE nspname NOT IN ('pg_catalog', 'quartet') AND (nspname = 'public'
-        OR oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (TABLE needed))
-        OR nspname IN (SELECT schema FROM needed JOIN pg_available_extension_versions USING (name)));
+    WHERE nspname NOT IN ('pg_catalog', 'quartet')
+        AND (nspname = ANY (schemas) OR oid IN (SELECT extnamespace FROM pg_extension WHERE extname = ANY (extensions)));
 
     FOR number IN 1 .. coalesce(cardinality(hidden), 0) LOOP
+        -- Locks the schema. A DROP SCHEMA that has begun would otherwise miss the new objects, and leave them without one.
+        EXECUTE format('COMMENT ON SCHEMA %I IS %L', names[number], obj_description(hidden[number], 'pg_namespace'));
         UPDATE pg_namespace SET nspname = 'pg_hidden_' || oid WHERE oid = hidden[number];
         EXECUTE format('CREATE SCHEMA %I', names[number]);
         stand_ins := stand_ins || quote_ident(names[number])::regnamespace::oid;

@@ -133,6 +133,7 @@ impl Session {
             }
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
+        self.may_lack_extensions |= statement.concerns_extensions();
         self.record_sample(prepared, bind);
         if shards == 1 {
             self.transaction.follow_definitions().await?;

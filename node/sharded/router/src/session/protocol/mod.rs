@@ -3,6 +3,7 @@
 mod batch;
 mod dispatch;
 mod extended;
+mod extensions;
 mod named;
 mod new_shards;
 mod startup;
@@ -53,6 +54,8 @@ struct Session {
     pass: Option<crate::pause::Pass>,
     /// See [`new_shards::reads_types`].
     knows_types: bool,
+    /// The client has run DDL after which extensions of the spec may be missing.
+    may_lack_extensions: bool,
     /// When `idle_in_transaction_session_timeout` ends the session, unless a message arrives.
     idle_until: Option<Instant>,
 }
@@ -307,6 +310,10 @@ impl Session {
     }
 
     async fn ready(&mut self) -> Result<(), QueryError> {
+        if !self.transaction.is_open() && std::mem::take(&mut self.may_lack_extensions) {
+            Box::pin(extensions::wait(&self.context)).await;
+        }
+
         let status = self.transaction.status();
         Backend::ReadyForQuery.write_with(&mut self.client.out, |out| out.put_u8(status.into()));
         self.client.flush().await?;

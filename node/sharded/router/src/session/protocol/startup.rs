@@ -87,6 +87,7 @@ pub(super) async fn start_session(
         skipping: false,
         pass: None,
         knows_types: false,
+        may_lack_extensions: false,
         idle_until: None,
     };
     match session.open().await {
