@@ -1,5 +1,7 @@
 //! Groups of messages, most of them for one shard, get the replies of one PostgreSQL.
 
+mod draws;
+
 use std::time::Duration;
 
 use quartet_test_support::{random, sized};

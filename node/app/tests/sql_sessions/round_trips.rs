@@ -90,6 +90,11 @@ fn round_trips_do_not_grow_with_the_shards() {
     let insert = "INSERT INTO range2 (k) VALUES (11) RETURNING id";
     meter.assert_queries_at_most(3, "", &[insert]);
     meter.assert_queries_at_most(2, &format!("BEGIN; {insert}; {insert}"), &["COMMIT"]);
+    let serial = "INSERT INTO range2 (k) VALUES ($1)";
+    meter.client.send(&prepare("serial", serial));
+    let pipeline = Request::Extended(vec![call("serial", serial, "11"); 500]);
+    meter.assert_at_most(5, "", std::slice::from_ref(&pipeline));
+    meter.assert_at_most(6, "", &[Request::Extended(vec![call("", serial, "11"); 500])]);
     meter.assert_queries_at_most(4, "BEGIN; UPDATE hash1 SET v = v + 1", &["COMMIT"]);
     // Shards that join later get the savepoint.
     let late = "SELECT count(*) FROM hash1; COMMIT";
@@ -98,7 +103,12 @@ fn round_trips_do_not_grow_with_the_shards() {
     check_syncs(&mut meter);
 
     router.link.set_delay(Duration::ZERO);
-    check_draws(&product, &mut meter.client, insert);
+    let in_block = format!("BEGIN; {insert}; COMMIT");
+    check_draws(
+        &product,
+        &mut meter.client,
+        &[Request::one("", insert), Request::one("", in_block), pipeline],
+    );
     check_waits(&product, &mut meter.client);
 }
 
@@ -117,15 +127,15 @@ fn check_syncs(meter: &mut Meter<'_>) {
 }
 
 /// While the gates are closed for a restore point, no row commits with a value that shard 0 has drawn meanwhile.
-fn check_draws(product: &Product, client: &mut Client, insert: &str) {
+fn check_draws(product: &Product, client: &mut Client, inserts: &[Request]) {
     let [mut gate, mut home, mut other] = [0, 0, 1].map(|shard| product.shards[shard].connect());
     let mut count = || other.rows("SELECT count(*) FROM range2")[0][0].text();
 
-    for sql in [insert.to_owned(), format!("BEGIN; {insert}; COMMIT")] {
+    for insert in inserts {
         let before = count();
         gate.rows("BEGIN; LOCK quartet.gate IN SHARE MODE");
         scope(|scope| {
-            scope.spawn(|| client.rows(&sql));
+            scope.spawn(|| client.send(insert));
             home.until(
                 "EXISTS (SELECT FROM pg_locks WHERE relation = 'quartet.gate'::regclass AND NOT granted)",
             );

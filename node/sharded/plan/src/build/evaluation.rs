@@ -8,7 +8,7 @@ use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
 use crate::build::transfer::{Carrier, Stored, weighted};
-use crate::parse::expression::{is_standard, multi_shard_error};
+use crate::parse::expression::{is_now, is_random, is_standard, multi_shard_error};
 use crate::parse::node::{expands, values};
 use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::statement::{Statement, read_one};
@@ -45,6 +45,13 @@ impl<'a> Evaluation<'a> {
         has_one_list && self.statement.with_clause.is_none() && statement.scan.functions.iter().all(is_scalar)
     }
 
+    /// Whether it calls no function that can make a large value of a small one, as `repeat` does.
+    pub fn has_only_given_data(statement: &Statement) -> bool {
+        let is_small =
+            |name: &String| is_now(name) || is_random(name) || matches!(&name[..], "nextval" | "currval");
+        statement.scan.functions.iter().all(is_small)
+    }
+
     /// A query that has as many columns as the statement gives values for. `None` if the statement shows how many.
     pub fn probe(&self) -> Result<Option<String>, SqlError> {
         let is_unknown = self.statement.cols.is_empty() && values(self.statement).is_none();
@@ -60,6 +67,18 @@ impl<'a> Evaluation<'a> {
         parameter: usize,
         stored: Stored,
     ) -> Result<(String, String), SqlError> {
+        let (query, inserted) = self.query(width)?;
+        Ok((format!("{} {}", self.select()?, weighted(&query)), self.insert(&inserted, parameter, stored)?))
+    }
+
+    /// Like [`Self::statements`], if it [`Self::has_one_row`]. The query returns nothing but that row.
+    pub fn statements_for_one_row(&self, parameter: usize) -> Result<(String, String), SqlError> {
+        let (query, inserted) = self.query(0)?;
+        Ok((query, self.insert(&inserted, parameter, Stored::default())?))
+    }
+
+    /// Without the WITH queries. Also returns the columns that it computes.
+    fn query(&self, width: usize) -> Result<(String, Vec<&'a String>), SqlError> {
         let given = self.given(width)?;
         let key = self.table.placement.sharding.as_ref().map(|sharding| &sharding.column);
         let ignores_identities = self.statement.r#override() == OverridingKind::OverridingUserValue;
@@ -91,7 +110,7 @@ impl<'a> Evaluation<'a> {
             outputs.join(", "),
             self.from(&given)?,
         );
-        Ok((format!("{} {}", self.select()?, weighted(&query)), self.insert(&inserted, parameter, stored)?))
+        Ok((query, inserted))
     }
 
     fn source(&self) -> Option<&'a NodeEnum> {

@@ -3,6 +3,10 @@
 //! A batch has only statements that the shard gets as the client wrote them, and after which the router has nothing to do:
 //! they change no settings, no schema and not the state of the transaction. They run in the client's transaction, and each
 //! checks the catalog as it would alone. After an error, PostgreSQL skips the rest, as it would for the client.
+//!
+//! `draws` has the other kind of batch: executions of one INSERT whose rows shard 0 computes for other shards.
+
+mod draws;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,6 +18,7 @@ use quartet_pgwire::{Backend, Bind};
 use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{Action, Effects, Parameters, Plan, Route, Statement, only_reads, shared_time};
 
+use self::draws::Draws;
 use super::now::says_now;
 use super::prepared::Prepared;
 use super::response::{Describe, Request, Until, note_tag, relay_until, without_position};
@@ -35,14 +40,21 @@ pub(in crate::session) struct Call {
 #[derive(Default)]
 pub(in crate::session) struct Batch {
     calls: Vec<(Call, Arc<Plan>)>,
-    /// The shard and the catalog of all calls.
-    place: Option<(u16, Arc<Catalog>)>,
+    /// Where all calls run, and their catalog.
+    place: Option<(Place, Arc<Catalog>)>,
     /// How many calls have been answered, also with an error.
     started: usize,
 }
 
+enum Place {
+    Shard(u16),
+    /// Wherever their rows belong. The statements are made for the second call, because most batches end before it.
+    OfRows(Option<Box<Draws>>),
+}
+
 /// What a shard gets for a call.
-struct Sent {
+struct Sent<'a> {
+    call: &'a Call,
     number: Option<u64>,
     is_rewritten: bool,
 }
@@ -74,37 +86,76 @@ impl Executor<'_> {
         let Ok((catalog, plan)) = self.plan(execution.prepared, execution.statement).await else {
             return false;
         };
-        let Some(shard) = self.only_shard(Planned { execution, catalog: &catalog, plan: &plan }) else {
-            return false;
-        };
+        let planned = Planned { execution, catalog: &catalog, plan: &plan };
 
-        let (first_shard, first_catalog) = batch.place.get_or_insert_with(|| (shard, catalog.clone()));
-        let fits = shard == *first_shard && Arc::ptr_eq(&catalog, first_catalog);
+        let fits = match &mut batch.place {
+            None => {
+                let place = self.only_shard(planned).map(Place::Shard);
+                let place = place.or_else(|| draws::may_begin(planned).then_some(Place::OfRows(None)));
+                batch.place = place.map(|place| (place, catalog.clone()));
+                batch.place.is_some()
+            }
+            Some((_, first_catalog)) if !Arc::ptr_eq(&catalog, first_catalog) => false,
+            Some((Place::Shard(shard), _)) => self.only_shard(planned) == Some(*shard),
+            Some((Place::OfRows(draws), _)) => {
+                let goes_on = draws::may_follow(&batch.calls[0].0, batch.calls.len(), execution);
+                if goes_on && draws.is_none() {
+                    *draws = Draws::new(planned).map(Box::new);
+                }
+                goes_on && draws.is_some()
+            }
+        };
         if fits {
             batch.calls.push((call, plan));
         }
         fits
     }
 
-    /// Sends the client all responses but the last command tag, which it returns.
-    pub(in crate::session) async fn run_batch(&mut self, batch: &mut Batch) -> Result<String, QueryError> {
-        let Batch { calls, place: Some((shard, catalog)), started } = batch else { return Ok(String::new()) };
+    /// Sends the client all responses but the last command tag, which it returns. `None` if no call has run, and the
+    /// first must run alone.
+    pub(in crate::session) async fn run_batch(
+        &mut self,
+        batch: &mut Batch,
+    ) -> Result<Option<String>, QueryError> {
+        let Batch { calls, place: Some((place, catalog)), started } = batch else { return Ok(None) };
         let mut all = Vec::new();
         for (call, plan) in calls.iter() {
             all.extend(call.execution().map(|execution| Planned { execution, catalog, plan }));
         }
+        let calls: Vec<&Call> = calls.iter().map(|(call, _)| call).collect();
 
         self.transaction.begin(Kind::Pipeline);
-        let needs = Needs { snapshot: true, time: all.iter().any(|planned| planned.needs().time) };
-        let connection = self.transaction.enter(&[*shard], Access::Write, needs).await?[0];
-        let oids = self.context.oids(catalog, *shard).await?;
-        let sent = self.send_batch(&all, connection, &oids).await?;
+        let shard = match place {
+            Place::Shard(shard) => *shard,
+            Place::OfRows(Some(draws)) => {
+                return Box::pin(self.run_draws(all[0], draws, &calls, started)).await;
+            }
+            Place::OfRows(None) => return Ok(None),
+        };
 
+        let needs = Needs { snapshot: true, time: all.iter().any(|planned| planned.needs().time) };
+        let connection = self.transaction.enter(&[shard], Access::Write, needs).await?[0];
+        let oids = self.context.oids(catalog, shard).await?;
+        let sent = self.send_batch(&all, &calls, connection, &oids).await?;
+
+        let done = self.relay_batch(&sent, connection, catalog, &oids, started).await;
+        self.confirm_batch(&all, shard, done).await.map(Some)
+    }
+
+    /// Passes on the response to one request, but for the last command tag. Counts the calls in `started`.
+    async fn relay_batch(
+        &mut self,
+        sent: &[Sent<'_>],
+        connection: Connection,
+        catalog: &Catalog,
+        oids: &Oids,
+        started: &mut usize,
+    ) -> Result<String, QueryError> {
         let instance = self.transaction.connections.get(connection)?;
         let mut done = Ok(String::new());
-        for ((call, _), Sent { number, is_rewritten }) in calls.iter().zip(sent) {
+        for (at, &Sent { call, number, is_rewritten }) in sent.iter().enumerate() {
             let Ok(last_tag) = &done else { break };
-            if *started > 0 {
+            if at > 0 {
                 self.client.complete(last_tag);
             }
             if call.has_parse {
@@ -115,26 +166,28 @@ impl Executor<'_> {
             self.client.column_types = call.prepared.column_types();
 
             *started += 1;
-            let until = if *started < calls.len() { Until::EndOfStatement } else { Until::EndOfResponse };
-            done = relay_until(until, self.client, instance, &oids, number, call.describe).await;
+            let until = if at + 1 < sent.len() { Until::EndOfStatement } else { Until::EndOfResponse };
+            done = relay_until(until, self.client, instance, oids, number, call.describe).await;
             done = done.map_err(|error| if is_rewritten { without_position(error) } else { error });
             note_tag(instance, catalog, done.as_deref().unwrap_or_default());
         }
         instance.make_room();
-
-        self.confirm_batch(&all, *shard, done).await
+        done
     }
 
-    async fn send_batch(
+    async fn send_batch<'a>(
         &mut self,
         all: &[Planned<'_>],
+        calls: &[&'a Call],
         connection: Connection,
         oids: &Oids,
-    ) -> Result<Vec<Sent>, QueryError> {
+    ) -> Result<Vec<Sent<'a>>, QueryError> {
         let has_own_time = self.transaction.has_own_time(connection);
         let (mut out, mut parsed, mut sent) = (BytesMut::new(), HashSet::new(), Vec::new());
 
-        for Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } in all {
+        for (planned, call) in all.iter().zip(calls) {
+            let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } =
+                planned;
             self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
             let is_late = statement.scan.timed && !has_own_time;
             let rewritten = if is_late { shared_time(&statement.text, None) } else { None };
@@ -151,7 +204,7 @@ impl Executor<'_> {
                 instance.forget_checks();
                 return Err(error);
             }
-            sent.push(Sent { number, is_rewritten: rewritten.is_some() });
+            sent.push(Sent { call, number, is_rewritten: rewritten.is_some() });
         }
 
         frontend::sync(&mut out);

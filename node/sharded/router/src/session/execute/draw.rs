@@ -8,13 +8,13 @@
 //! | INSERT | shard 0 commits |
 //! |---|---|
 //! | of one row, as its own transaction | in the request that computes the row. The row's shard then gets one request |
-//! | any other | when the transaction ends, before the other shards (`Transaction::commit`) |
+//! | any other, also in a batch (`batch/draws.rs`) | when the transaction ends, before the other shards (`Transaction::commit`) |
 
 use bytes::{Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Bind, Reader, SqlError};
 use quartet_plan::catalog::Catalog;
-use quartet_plan::{self as plan, Effects, Evaluation, Statement, Stored};
+use quartet_plan::{self as plan, Effects, Evaluation, Statement};
 
 use super::fetch::{Filled, not_rewritable};
 use super::response::{Describe, Request, prepare_durable, relay, without_position};
@@ -33,11 +33,54 @@ pub(super) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(tr
 const DRAWING_FUNCTIONS: [&str; 5] =
     ["nextval", "currval", "quartet.next_identity", "has_sequence_privilege", "record_send"];
 
+/// The two statements for an INSERT of one row.
+pub(super) struct OneRow {
+    /// Shard 0 runs it. It [`only_draws`], and returns a [`Drawn`].
+    pub(super) query: String,
+    pub(super) parsed: Statement,
+    pub(super) effects: Effects,
+    /// The row's shard runs it, with the row as another parameter.
+    pub(super) insert: String,
+}
+
 /// A row that shard 0 has computed.
-struct Drawn {
+pub(super) struct Drawn {
     /// The sharding column as text.
     key: Option<Bytes>,
-    row: Bytes,
+    pub(super) row: Bytes,
+}
+
+impl OneRow {
+    /// `None` if computing the row does more than draw values. `parameters`: how many the statement has.
+    pub(super) fn new(
+        planned: Planned<'_>,
+        evaluation: &Evaluation<'_>,
+        parameters: usize,
+    ) -> Result<Option<Self>, SqlError> {
+        let depth = &planned.execution.statement.depth;
+        let (query, insert) = depth.with_stack(|| evaluation.statements_for_one_row(parameters + 1))?;
+        let parsed = plan::read_one(&query)?;
+        if !only_draws(planned.catalog, &parsed) {
+            return Ok(None);
+        }
+
+        let effects = plan::plan(&planned.catalog.schema, &parsed)?.effects;
+        Ok(Some(Self { query, parsed, effects, insert }))
+    }
+}
+
+impl Drawn {
+    /// `None` for a row of another statement than the query.
+    pub(super) fn read(body: Bytes) -> Result<Option<Self>, SqlError> {
+        Ok(match &Reader::new(body).list(Reader::value)?[..] {
+            [key, Some(row)] => Some(Self { key: key.clone(), row: row.clone() }),
+            _ => None,
+        })
+    }
+
+    pub(super) fn key(&self) -> Option<&str> {
+        std::str::from_utf8(self.key.as_deref()?).ok()
+    }
 }
 
 impl Executor<'_> {
@@ -65,23 +108,17 @@ impl Executor<'_> {
         }
 
         let types = self.describe(planned.execution.prepared).await?.parameters.clone();
-        let (query, insert) =
-            statement.depth.with_stack(|| evaluation.statements(0, types.len() + 1, Stored::default()))?;
-        let parsed = plan::read_one(&query)?;
         // The two transactions would have different times.
-        if !only_draws(catalog, &parsed) || parsed.scan.timed {
-            return Ok(None);
-        }
+        let statements = OneRow::new(planned, &evaluation, types.len())?.filter(|it| !it.parsed.scan.timed);
+        let Some(OneRow { query, effects, insert, .. }) = statements else { return Ok(None) };
         let Some(check) = self.check_in_request(planned, Connection::primary(0)) else { return Ok(None) };
         self.describe_to_client(planned.execution).await?;
 
         let query = Request { number: None, sql: &query, types: &types, bind: &bind.with_results(vec![1]) };
-        let uses_sequence = plan::plan(&catalog.schema, &parsed)?.effects.has_any(Effects::SEQUENCE);
-        let drawn = self.draw(planned, query, uses_sequence, check.version).await?;
+        let drawn = self.draw(planned, query, effects.has_any(Effects::SEQUENCE), check.version).await?;
 
-        let key = drawn.as_ref().and_then(|drawn| std::str::from_utf8(drawn.key.as_deref()?).ok());
         // Without a place, the constraint of shard 0 rejects the row.
-        let place = evaluation.table.place(key);
+        let place = evaluation.table.place(drawn.as_ref().and_then(Drawn::key));
         let mut spool = Spool::new(&[evaluation.carrier()]);
         if let Some(Drawn { row, .. }) = drawn {
             spool.push(row)?;
@@ -192,6 +229,10 @@ pub(super) fn only_draws(catalog: &Catalog, query: &Statement) -> bool {
             .all(is_harmless)
 }
 
+pub(super) fn returned_set() -> SqlError {
+    SqlError::unsupported("VALUES has returned a set", "Use INSERT with SELECT.")
+}
+
 fn put_step(sql: &str, types: &[u32], bind: &Bind, out: &mut BytesMut) -> std::io::Result<()> {
     frontend::parse("", sql, types.iter().copied(), out)?;
     bind.write(out, "");
@@ -207,19 +248,15 @@ async fn read_drawn(notices: &mut BytesMut, instance: &mut Instance) -> Result<O
         let frame = match instance.next_message().await {
             Ok(Some(frame)) => frame,
             Ok(None) if rows <= 1 => return Ok(drawn),
-            Ok(None) => {
-                return Err(
-                    SqlError::unsupported("VALUES has returned a set", "Use INSERT with SELECT.").into()
-                );
-            }
+            Ok(None) => return Err(returned_set().into()),
             Err(error) => return Err(if is_valid { not_rewritable(error) } else { error }),
         };
         match frame.tag {
             Backend::ParseComplete => is_valid = true,
             // The other steps return at most one column.
             Backend::DataRow => {
-                if let [key, Some(row)] = &Reader::new(frame.body).list(Reader::value)?[..] {
-                    drawn = Some(Drawn { key: key.clone(), row: row.clone() });
+                if let Some(row) = Drawn::read(frame.body)? {
+                    drawn = Some(row);
                     rows += 1;
                 }
             }

@@ -280,7 +280,7 @@ pub(super) async fn buffer(
     if fits { Ok(buffered) } else { Err(too_large().into()) }
 }
 
-fn too_large() -> SqlError {
+pub(super) fn too_large() -> SqlError {
     let why =
         format!("the result is larger than {} MiB, the most that the router buffers", BUFFER_LIMIT >> 20);
     SqlError::unsupported(why, "Add a WHERE or LIMIT.")

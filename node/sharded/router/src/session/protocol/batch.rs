@@ -29,7 +29,6 @@ impl Session {
         if batch.len() < 2 {
             return Ok(false);
         }
-        self.client.pending.drain(..frames);
         self.transaction.connections.check_terminated().await?;
 
         let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
@@ -45,7 +44,9 @@ impl Session {
             self.context.router.metrics.record_statement(reach, took);
         }
         let last = calls.last().and_then(|call| call.prepared.statement.as_ref());
-        let tag = tag.map_err(|error| self.with_cause(error, last))?;
+        // After an error, the messages are skipped.
+        let Some(tag) = tag.map_err(|error| self.with_cause(error, last))? else { return Ok(false) };
+        self.client.pending.drain(..frames);
 
         for call in &calls {
             self.record_sample(&call.prepared, &call.bind);
