@@ -51,6 +51,12 @@ impl Database {
         java.env("JDBC_URL", format!("jdbc:{driver}://{address}/{name}?user={name}&password={password}"));
         java
     }
+
+    fn node(&self, program: &str, script: &str) -> Command {
+        let mut node = self.command("node");
+        node.arg(script).current_dir(folder(program)).env("NODE_PATH", node_modules(&folder(program)));
+        node
+    }
 }
 
 pub(super) fn folder(name: &str) -> PathBuf {
@@ -78,6 +84,11 @@ pub(super) fn flyway(database: &Database) {
     assert_result(java, "1 3 3 235");
 }
 
+/// For PostgreSQL, with the extensions `earthdistance` and `citext`.
+pub(super) fn flyway_clean(database: &Database) {
+    assert_result(database.java("flyway", "Clean.java"), "3 10 1");
+}
+
 pub(super) fn django(database: &Database) {
     let project = tempfile::tempdir().unwrap();
     let mut django = database.command(python(&folder("django")));
@@ -86,9 +97,12 @@ pub(super) fn django(database: &Database) {
 }
 
 pub(super) fn knex(database: &Database) {
-    let mut node = database.command("node");
-    node.arg("main.js").current_dir(folder("knex")).env("NODE_PATH", node_modules(&folder("knex")));
-    assert_result(node, "ada 30 bob 10 20 1");
+    assert_result(database.node("knex", "main.js"), "ada 30 bob 10 20 1");
+}
+
+/// For PostgreSQL.
+pub(super) fn knex_cancel(database: &Database) {
+    assert_result(database.node("knex", "cancel.js"), "KnexTimeoutError 0");
 }
 
 fn assert_result(mut program: Command, expected: &str) {

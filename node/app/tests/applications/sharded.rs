@@ -23,6 +23,11 @@ fn flyway() {
     check("flyway", "account", programs::flyway);
 }
 
+#[test]
+fn flyway_clean() {
+    check("flyway_clean", "place", programs::flyway_clean);
+}
+
 #[cfg(feature = "long")]
 #[test]
 fn django() {
@@ -32,6 +37,11 @@ fn django() {
 #[test]
 fn knex() {
     check("knex", "post", programs::knex);
+}
+
+#[test]
+fn knex_cancel() {
+    check("knex_cancel", "ticket", programs::knex_cancel);
 }
 
 /// Runs the program in the database of this name. It must create the sharded table.

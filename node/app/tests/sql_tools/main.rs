@@ -31,4 +31,5 @@ mod jdbc;
 mod node_postgres;
 mod pgbench;
 mod psql;
+mod psycopg;
 mod sqlalchemy;
