@@ -1,181 +1,203 @@
 //! Turns an aggregate that is computed for each row of a query into a join with all its groups.
 //!
-//! Fetched rows have no index, so `(SELECT sum(a) FROM t WHERE t.b = outer.c)` would read all of them for each row. The
-//! shards can compute `SELECT b, sum(a) FROM t GROUP BY b`.
+//! ```text
+//! before  SELECT (SELECT sum(a) FROM t WHERE t.b = o.c) FROM o
+//! after   SELECT (SELECT g.g1) FROM o LEFT JOIN (SELECT b AS g0, sum(a) AS g1 FROM t GROUP BY b) g ON g.g0 = o.c
+//! ```
+//!
+//! Fetched rows have no index, so the first form would read all rows of `t` for each row of `o`. In the second form, the shards
+//! can compute the groups. The code calls `t` the *inner* table, and `o` the *outer* one.
 
-use pg_query::protobuf::{RangeVar, SelectStmt, SubLinkType};
+use pg_query::protobuf::{SelectStmt, SubLinkType};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 
-use crate::bind::bound::{Bound, RelationId};
+use super::from_items::{FromTable, is_select_from_where, parse_item, without_clauses, without_joins};
+use super::pushdown::is_call;
+use crate::bind::bound::Bound;
 use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, is_bare_star, names, parts, parts_mut, sides, value};
 use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::scan::Scan;
-use crate::parse::statement::read_one;
 use crate::schema::database::Location;
-use crate::schema::shape::Column;
 
-/// The query with its first such subquery as a join.
-pub(super) fn as_join(bound: &Bound<'_>, scan: &Scan, select: &SelectStmt) -> Option<String> {
+/// The query with one such subquery as a join. `None` if it has none.
+pub(super) fn rewrite(bound: &Bound<'_>, scan: &Scan, select: &SelectStmt) -> Option<String> {
     let mut select = select.clone();
-    for target in &mut select.target_list {
-        // It would get the columns of the join.
-        if value(target).is_some_and(is_bare_star) {
-            let [only] = &select.from_clause[..] else { return None };
-            let alias = escape_identifier(Table::of(bound, only)?.alias());
-            *parts_mut(target)?.pop()? = parse(&format!("{alias}.*")).ok()?;
-        }
+    qualify_stars(bound, &mut select)?;
+    let mut items = without_joins(&mut select.from_clause)?;
+
+    // After GROUP BY, the select list could not use the columns of the join.
+    let mut pending: Vec<&mut Node> = Vec::new();
+    if select.group_clause.is_empty() {
+        pending.extend(&mut select.target_list);
     }
-    let mut items = Vec::new();
-    select.from_clause.iter_mut().try_for_each(|item| add_items(item, &mut items))?;
-    let targets = select.target_list.iter_mut().filter(|_| select.group_clause.is_empty());
-    let mut open: Vec<&mut Node> = targets.chain(select.where_clause.as_deref_mut()).collect();
-    while let Some(node) = open.pop() {
+    pending.extend(select.where_clause.as_deref_mut());
+
+    while let Some(node) = pending.pop() {
         if let Some(NodeEnum::SubLink(link)) = &mut node.node
             && link.sub_link_type() == SubLinkType::ExprSublink
-            && let Some(NodeEnum::SelectStmt(inner)) = &mut link.subselect.as_mut()?.node
-            && items.iter_mut().any(|item| join(bound, scan, inner, item).is_some())
+            && let Some(NodeEnum::SelectStmt(subquery)) = &mut link.subselect.as_mut()?.node
+            && items.iter_mut().any(|item| join_groups(bound, scan, subquery, item).is_some())
         {
             return statement_sql(NodeEnum::SelectStmt(Box::new(select))).ok();
         }
-        open.extend(parts_mut(node).into_iter().flatten());
+        pending.extend(parts_mut(node).into_iter().flatten());
     }
     None
 }
 
-/// Collects the items inside of joins. `None` if a join merges or renames columns.
-pub(super) fn add_items<'a>(node: &'a mut Node, items: &mut Vec<&'a mut Node>) -> Option<()> {
-    match node {
-        Node { node: Some(NodeEnum::JoinExpr(join)) } => {
-            (!join.is_natural && join.using_clause.is_empty() && join.alias.is_none()).then_some(())?;
-            join.larg.iter_mut().chain(&mut join.rarg).try_for_each(|side| add_items(side, items))?;
+/// Turns `*` into `table.*`, because it would also get the columns of the new join. `None` if FROM is more than one table.
+fn qualify_stars(bound: &Bound<'_>, select: &mut SelectStmt) -> Option<()> {
+    for output in &mut select.target_list {
+        if value(output).is_some_and(is_bare_star) {
+            let [item] = &select.from_clause[..] else { return None };
+            let alias = escape_identifier(FromTable::of(bound, item)?.alias());
+            *parts_mut(output)?.pop()? = parse(&format!("{alias}.*")).ok()?;
         }
-        _ => items.push(node),
     }
     Some(())
 }
 
-/// Joins the groups of `inner` to `item`, and makes `inner` read them. Changes nothing if it returns `None`.
-fn join(bound: &Bound<'_>, scan: &Scan, inner: &mut SelectStmt, item: &mut Node) -> Option<()> {
-    let ([from], [target]) = (&inner.from_clause[..], &inner.target_list[..]) else { return None };
-    let (own, outer) = (Table::of(bound, from)?, Table::of(bound, item)?);
-    let bare = SelectStmt { op: inner.op, limit_option: inner.limit_option, ..SelectStmt::default() };
-    let rest =
-        SelectStmt { from_clause: Vec::new(), target_list: Vec::new(), where_clause: None, ..inner.clone() };
-    let is_sharded = matches!(bound.table(own.relation)?.location, Location::Sharded(_));
-    (!bound.queries[bound.relations[own.relation].query].is_compared).then_some(())?;
-    (rest == bare && is_sharded && own.alias() != outer.alias() && bound.functions.is_portable(target))
-        .then_some(())?;
-    let name = scan.unused_prefix();
-    let (mut columns, mut on, mut filters) = (Vec::new(), Vec::new(), vec!["true".to_owned()]);
-    for condition in conjuncts(inner.where_clause.as_deref()?) {
-        if own.computes(condition) {
-            filters.push(sql(condition).ok()?);
-            continue;
+/// Joins the groups of the subquery's table to `item`, and makes the subquery read them. Changes nothing if it returns `None`.
+fn join_groups(bound: &Bound<'_>, scan: &Scan, subquery: &mut SelectStmt, item: &mut Node) -> Option<()> {
+    let [from] = &subquery.from_clause[..] else { return None };
+    let [output] = &subquery.target_list[..] else { return None };
+    let inner = FromTable::of(bound, from)?;
+    let outer = FromTable::of(bound, item)?;
+
+    let can_join = matches!(bound.table(inner.relation)?.location, Location::Sharded(_))
+        && !bound.queries[bound.relations[inner.relation].query].is_compared
+        && is_select_from_where(subquery)
+        && inner.alias() != outer.alias()
+        && bound.functions.is_portable(output);
+    if !can_join {
+        return None;
+    }
+
+    let mut groups = Groups::new(inner, outer, scan.unused_prefix());
+    for condition in conjuncts(subquery.where_clause.as_deref()?) {
+        groups.add_condition(condition)?;
+    }
+    let mut output = output.clone();
+    groups.move_aggregates(&mut output)?;
+
+    *item = groups.joined_item()?;
+    *subquery = SelectStmt { target_list: vec![output], ..without_clauses(subquery) };
+    Some(())
+}
+
+/// The parts of the new join. If a method returns `None`, the subquery cannot become a join.
+struct Groups<'a> {
+    inner: FromTable<'a>,
+    outer: FromTable<'a>,
+    /// The name of the groups. With a number, it names one of their columns: first the keys, then the aggregates.
+    alias: String,
+    /// The conditions on the inner table alone.
+    filters: Vec<String>,
+    /// The inner table's columns that the subquery compares with the outer table, and the condition of the join for each.
+    keys: Vec<String>,
+    on: Vec<String>,
+    aggregates: Vec<String>,
+}
+
+impl<'a> Groups<'a> {
+    fn new(inner: FromTable<'a>, outer: FromTable<'a>, alias: String) -> Self {
+        let filters = vec!["true".to_owned()];
+        Self { inner, outer, alias, filters, keys: Vec::new(), on: Vec::new(), aggregates: Vec::new() }
+    }
+
+    /// The condition must be on the inner table alone, or an equality of an inner and an outer column.
+    fn add_condition(&mut self, condition: &Node) -> Option<()> {
+        if self.needs_only_inner_row(condition) {
+            self.filters.push(sql(condition).ok()?);
+            return Some(());
         }
-        let (left, right) = sides(condition)
-            .find(|(left, right)| own.column(left).is_some() && own.column(right).is_none())?;
-        let (grouped, other) = (own.column(left)?, outer.column(right)?);
+
+        let is_inner = |side: &Node| self.inner.column(side).is_some();
+        let (key, other) = sides(condition).find(|(key, other)| is_inner(key) && !is_inner(other))?;
         // Otherwise a row could match several groups.
-        grouped.compares_exactly_with(other).then_some(())?;
-        on.push(format!("{name}.{name}{} = {}", columns.len(), sql(right).ok()?));
-        columns.push(sql(left).ok()?);
-    }
-    let (groups, mut target) = (columns.join(", "), target.clone());
-    read_aggregates(&mut target, &own, &name, &mut columns)?;
-    (!on.is_empty() && columns.len() > on.len()).then_some(())?;
-    let list: Vec<_> =
-        columns.iter().enumerate().map(|(at, column)| format!("{column} AS {name}{at}")).collect();
-    let joined = format!(
-        "SELECT FROM {} LEFT JOIN (SELECT {} FROM {} WHERE ({}) GROUP BY {groups}) AS {name} ON {}",
-        outer.sql(),
-        list.join(", "),
-        own.sql(),
-        filters.join(") AND ("),
-        on.join(" AND ")
-    );
-    let NodeEnum::SelectStmt(mut joined) = read_one(&joined).ok()?.node else { return None };
-    *item = joined.from_clause.pop()?;
-    *inner = SelectStmt { target_list: vec![target], ..bare };
-    Some(())
-}
-
-/// Adds the aggregates of an expression to `columns`, and makes it read them from the item `name`.
-fn read_aggregates(node: &mut Node, own: &Table<'_>, name: &str, columns: &mut Vec<String>) -> Option<()> {
-    let function = match &node.node {
-        Some(NodeEnum::FuncCall(call)) if is_aggregate(&function_name(call)) => function_name(call),
-        _ => {
-            return parts_mut(node)?
-                .into_iter()
-                .try_for_each(|part| read_aggregates(part, own, name, columns));
+        if !self.inner.column(key)?.compares_exactly_with(self.outer.column(other)?) {
+            return None;
         }
-    };
-    parts(node)?.into_iter().all(|part| own.computes(part) && is_harmless(part)).then_some(())?;
-    let column = format!("{name}.{name}{}", columns.len());
-    columns.push(sql(node).ok()?);
-    let value = if function == "count" { format!("coalesce({column}, 0)") } else { column };
-    // The column of the result keeps its name.
-    *node = parse(&format!("(SELECT {value} AS \"{function}\")")).ok()?;
-    Some(())
+
+        self.on.push(format!("{} = {}", self.next_column(), sql(other).ok()?));
+        self.keys.push(sql(key).ok()?);
+        Some(())
+    }
+
+    /// Moves the aggregates of an expression into the groups, and makes the expression read them from there.
+    fn move_aggregates(&mut self, node: &mut Node) -> Option<()> {
+        let function = match &node.node {
+            Some(NodeEnum::FuncCall(call)) if is_aggregate(&function_name(call)) => function_name(call),
+            _ => return parts_mut(node)?.into_iter().try_for_each(|part| self.move_aggregates(part)),
+        };
+        if !parts(node)?.into_iter().all(|part| self.needs_only_inner_row(part) && is_harmless(part)) {
+            return None;
+        }
+
+        let column = self.next_column();
+        self.aggregates.push(sql(node).ok()?);
+
+        // A row without a group gets NULL from the join, but its count is 0.
+        let value = if function == "count" { format!("coalesce({column}, 0)") } else { column };
+        // The column of the result keeps its name.
+        *node = parse(&format!("(SELECT {value} AS \"{function}\")")).ok()?;
+        Some(())
+    }
+
+    /// The item of FROM that replaces the outer table.
+    fn joined_item(self) -> Option<Node> {
+        if self.keys.is_empty() || self.aggregates.is_empty() {
+            return None;
+        }
+
+        let alias = &self.alias;
+        let columns = self.keys.iter().chain(&self.aggregates).enumerate();
+        let list: Vec<_> = columns.map(|(at, column)| format!("{column} AS {alias}{at}")).collect();
+        let groups = format!(
+            "SELECT {} FROM {} WHERE ({}) GROUP BY {}",
+            list.join(", "),
+            self.inner.sql(),
+            self.filters.join(") AND ("),
+            self.keys.join(", ")
+        );
+
+        let outer = self.outer.sql();
+        let on = self.on.join(" AND ");
+        parse_item(&format!("SELECT FROM {outer} LEFT JOIN ({groups}) AS {alias} ON {on}"))
+    }
+
+    /// The name that the next key or aggregate gets.
+    fn next_column(&self) -> String {
+        let alias = &self.alias;
+        format!("{alias}.{alias}{}", self.keys.len() + self.aggregates.len())
+    }
+
+    /// Whether the expression is portable, and depends only on one row of the inner table.
+    fn needs_only_inner_row(&self, node: &Node) -> bool {
+        if let Some(NodeEnum::ColumnRef(_)) = &node.node {
+            return self.inner.column(node).is_some();
+        }
+        if is_call(node, is_random) || is_call(node, is_aggregate) {
+            return false;
+        }
+
+        let operands = self.inner.bound.functions.operands(node);
+        operands
+            .is_some_and(|operands| operands.into_iter().all(|operand| self.needs_only_inner_row(operand)))
+    }
 }
 
-/// It is also computed for rows that the statement does not ask for, so it must not divide, cast or call.
+/// An aggregate's argument is also computed for rows that the statement does not ask for, so it must not divide, cast or call.
 fn is_harmless(node: &Node) -> bool {
     let may_fail = match &node.node {
-        Some(NodeEnum::AExpr(it)) => {
-            !matches!(&names(&it.name).concat()[..], "+" | "-" | "*" | "=" | "<>" | "<" | ">" | "<=" | ">=")
+        Some(NodeEnum::AExpr(operation)) => {
+            let operator = names(&operation.name).concat();
+            !matches!(operator.as_str(), "+" | "-" | "*" | "=" | "<>" | "<" | ">" | "<=" | ">=")
         }
-        other => matches!(other, Some(NodeEnum::FuncCall(_) | NodeEnum::TypeCast(_))),
+        Some(NodeEnum::FuncCall(_) | NodeEnum::TypeCast(_)) => true,
+        _ => false,
     };
     !may_fail && parts(node).into_iter().flatten().all(is_harmless)
-}
-
-/// One mention of a table.
-#[derive(Clone, Copy)]
-pub(super) struct Table<'a> {
-    pub(super) bound: &'a Bound<'a>,
-    pub(super) relation: RelationId,
-    pub(super) range: &'a RangeVar,
-}
-
-impl<'a> Table<'a> {
-    pub(super) fn of(bound: &'a Bound<'a>, item: &'a Node) -> Option<Self> {
-        let Some(NodeEnum::RangeVar(range)) = &item.node else { return None };
-        let is_plain = range.inh && range.alias.iter().all(|it| it.colnames.is_empty());
-        is_plain.then_some(Self { bound, relation: bound.references.table(range)?, range })
-    }
-
-    pub(super) fn alias(&self) -> &'a str {
-        self.range.alias.as_ref().map_or(&self.range.relname, |alias| &alias.aliasname)
-    }
-
-    pub(super) fn sql(&self) -> String {
-        let path = super::mentions::written_path(self.range);
-        self.range
-            .alias
-            .iter()
-            .fold(path, |path, alias| format!("{path} AS {}", escape_identifier(&alias.aliasname)))
-    }
-
-    pub(super) fn column(&self, node: &Node) -> Option<&'a Column> {
-        self.bound.definition(self.bound.column(node).filter(|it| it.relation == self.relation)?)
-    }
-
-    /// Whether the expression depends only on one row of the table.
-    fn computes(&self, node: &Node) -> bool {
-        match &node.node {
-            Some(NodeEnum::ColumnRef(_)) => self.column(node).is_some(),
-            Some(NodeEnum::FuncCall(call))
-                if is_random(&function_name(call)) || is_aggregate(&function_name(call)) =>
-            {
-                false
-            }
-            _ => self
-                .bound
-                .functions
-                .operands(node)
-                .is_some_and(|parts| parts.into_iter().all(|part| self.computes(part))),
-        }
-    }
 }

@@ -11,9 +11,9 @@ use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
 use super::phantoms::is_padded;
-use super::pushdown::{is_plain, sort_items};
+use super::pushdown::{is_row_by_row, sort_items};
 use super::source::Guess;
-use super::{Fetch, Fetcher};
+use super::{Fetch, FetchPlanner};
 use crate::bind::bound::{Bound, Origin, Query, Relation, RelationId};
 use crate::build::merge::first_rows;
 use crate::parse::effects::Effects;
@@ -26,6 +26,7 @@ use crate::schema::database::Location;
 /// A cut has this many rows for each that the statement returns or skips.
 const ROWS_PER_RESULT: usize = 2;
 
+/// The first rows of the table that a join is sorted by.
 #[derive(Clone, Debug)]
 pub(super) struct Cut {
     pub(super) table: RelationId,
@@ -35,8 +36,9 @@ pub(super) struct Cut {
     order: String,
     /// Other items follow, so rows that are equal in `order` are all needed.
     needs_ties: bool,
-    /// Expressions for its number of rows, and for the statement's LIMIT.
+    /// An expression for the number of rows in the cut.
     length: String,
+    /// An expression for the statement's LIMIT.
     limit: String,
     /// A query for the rows that the shards have returned.
     fetched: String,
@@ -51,6 +53,7 @@ impl Fetch {
         // This text has no semicolon, but may end with a comment.
         let query = read_one(&self.sql)?.text;
 
+        // If the shards have returned fewer rows than they were asked for, the cut is the whole table.
         Ok(Some(format!(
             "SELECT CASE WHEN (SELECT pg_catalog.count(*) FROM ({fetched}) AS fetched) < {length} THEN true \
              ELSE (SELECT pg_catalog.count(*) FROM ({query}\n) AS result) = ({limit})::int8 END"
@@ -58,7 +61,8 @@ impl Fetch {
     }
 }
 
-impl Fetcher<'_> {
+impl FetchPlanner<'_> {
+    /// `None` unless the statement is a sorted join that the first rows of one table may answer.
     pub(super) fn find_cut(&self) -> Option<Cut> {
         let spare_rows = self.options.spare_rows?;
         let NodeEnum::SelectStmt(select) = &self.statement.node else { return None };
@@ -82,15 +86,14 @@ impl Fetcher<'_> {
         }
 
         let needed = first_rows(select).ok()??;
+        let length =
+            format!("least({needed}::numeric * {ROWS_PER_RESULT} + {spare_rows}, {})::int8", i64::MAX);
         Some(Cut {
             table,
             alias: escape_identifier(bound.table(table)?.alias()),
             needs_ties: order.len() < query.order.len(),
             order: order.join(", "),
-            length: format!(
-                "least({needed}::numeric * {ROWS_PER_RESULT} + {spare_rows}, {})::int8",
-                i64::MAX
-            ),
+            length,
             limit: sql(limit).ok()?,
             fetched: String::new(),
         })
@@ -99,20 +102,22 @@ impl Fetcher<'_> {
     /// Makes the source return only the first rows of each shard. Returns the item of FROM that reads the cut.
     pub(super) fn apply_cut(&mut self, mut cut: Cut, at: usize, item: &str) -> String {
         let Cut { alias, order, length, .. } = &cut;
-        let first = |ties| format!(" ORDER BY {order} FETCH FIRST ({length}) ROWS {ties}");
+        let fetch_first = |ties| format!(" ORDER BY {order} FETCH FIRST ({length}) ROWS {ties}");
         // With ties, the restrictions, the proof and the statement all choose the same rows.
-        let rows_of = |item: &str| format!("SELECT * FROM {item} AS {alias}{}", first("WITH TIES"));
+        let cut_of = |item: &str| format!("SELECT * FROM {item} AS {alias}{}", fetch_first("WITH TIES"));
+        let item = format!("({})", cut_of(item));
 
-        let rows = self.lineage.rows.entry(at).or_default();
-        let fetched = std::mem::take(rows);
-        *rows = rows_of(&format!("({fetched})"));
-        let item = format!("({})", rows_of(item));
+        // Only the cut restricts other sources, not all rows that the shards have returned.
+        let driver_rows = self.lineage.rows.entry(at).or_default();
+        let fetched = std::mem::take(driver_rows);
+        *driver_rows = cut_of(&format!("({fetched})"));
 
         let source = &mut self.fetch.sources[at];
-        source.end = first(if cut.needs_ties { "WITH TIES" } else { "ONLY" });
+        source.end = fetch_first(if cut.needs_ties { "WITH TIES" } else { "ONLY" });
         if source.guess > Guess::Equality {
             source.guess = Guess::Cut;
         }
+
         cut.fetched = fetched;
         source.cut = Some(cut);
         item
@@ -134,19 +139,21 @@ impl Fetcher<'_> {
                 .is_some_and(|shape| shape.is_plain || matches!(table.location, Location::Sharded(_))),
             origin => !matches!(origin, Origin::Other),
         };
+
+        // The LIMIT of a subquery could choose other rows each time. Query 0 is the statement itself.
         let keeps_rows = |(id, query): (usize, &Query<'_>)| {
-            query.select().is_some_and(|select| {
-                let picks_rows = select.limit_count.is_some() || select.limit_offset.is_some();
-                is_plain(bound, select) && (id == 0 || !picks_rows)
-            })
+            let Some(select) = query.select() else { return false };
+            let has_limit = select.limit_count.is_some() || select.limit_offset.is_some();
+            is_row_by_row(bound, select) && (id == 0 || !has_limit)
         };
+
         only_reads
             && bound.relations.iter().all(has_fixed_rows)
             && bound.queries.iter().enumerate().all(keeps_rows)
     }
 }
 
-/// The rows of a subquery have no system columns, and not the table's type.
+/// Whether a subquery can take the table's place. Its rows have no system columns, and not the table's type.
 fn can_be_subquery(bound: &Bound<'_>, table: RelationId) -> bool {
     let uses = &bound.relations[table].uses;
     let stars: Vec<i32> = bound.queries[0]

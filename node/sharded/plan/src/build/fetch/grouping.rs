@@ -1,7 +1,10 @@
-//! A query that groups by a table's primary key can use all its columns. PostgreSQL allows that only for a real table.
+//! Keeps a GROUP BY on a table's primary key valid when the table is replaced by fetched rows.
 //!
-//! For fetched rows, the columns are added to GROUP BY. Some types, such as `json`, cannot be grouped. The row then gets
-//! one more column with its own text, which can, and the query reads such values back from that.
+//! A query that groups by the primary key can use all columns of the table. PostgreSQL allows that only for a real table. So:
+//!
+//! 1. The columns that the query uses are added to GROUP BY.
+//! 2. Some types, such as `json`, cannot be grouped. Each row then gets one more column with the text of the whole row, the
+//!    *packed column*. That is added to GROUP BY instead, and the query reads such values back from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +13,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::{SqlError, Type};
 
-use super::mentions::Mentions;
+use super::editor::Editor;
 use crate::bind::bound::{Bound, ColumnId, Field, Origin, Output, Query, QueryId, Relation, RelationId};
 use crate::parse::expression::{is_any_aggregate, is_one_of};
 use crate::parse::node::{as_reference, expands, function_name, items, value};
@@ -20,170 +23,251 @@ use crate::parse::tree::descend;
 /// PostgreSQL's own types without a sort order.
 const UNSORTED: &str = "json jsonpath xml point line lseg box path polygon circle xid cid aclitem refcursor pg_snapshot txid_snapshot";
 
-/// Rewrites the queries of the fetched tables. Returns the tables that need the column with their text, and its name.
-pub(super) fn keep_dependencies(
+/// Rewrites the queries of the fetched tables. Returns the name of the packed column for each table that needs one.
+pub(super) fn extend_groups(
     bound: &Bound<'_>,
     scan: &Scan,
     fetched: &[RelationId],
-    mentions: &mut Mentions<'_>,
+    editor: &mut Editor<'_>,
 ) -> Result<BTreeMap<RelationId, String>, SqlError> {
-    let mut packed = Packed { bound, columns: BTreeMap::new() };
+    let mut packed_columns = BTreeMap::new();
     for &table in fetched {
-        let (relation, Some(position)) = (&bound.relations[table], grouped_at(bound, table)) else {
-            continue;
-        };
-        let query = &bound.queries[relation.query];
-        let used = relation.fields.iter().filter(|field| {
-            field.column.is_some_and(|it| {
-                (relation.uses.is_whole || relation.uses.columns.contains(&it.at)) && !packed.is_unsorted(it)
-            })
-        });
-        let mut added: Vec<String> = used.filter_map(|field| packed.qualified(field)).collect();
-        let (late, stars) = (after_grouping(query), query.outputs.iter().filter(|it| it.star.is_some()));
-        let mut columns = late
-            .iter()
-            .map(|it| bound.references.column_at(it.location))
-            .chain(stars.clone().map(|it| it.field.column))
-            .flatten();
-        let needs_text = columns.any(|it| it.relation == table && packed.is_unsorted(it))
-            || late.iter().any(|it| bound.references.row_at(it.location) == Some(table));
-        // A star or a whole row that is not rewritten would show the new column.
-        if needs_text
-            && !relation.uses.has_unbound_row
-            && stars.clone().all(|it| packed.qualified(&it.field).is_some())
-        {
+        let Some(position) = position_in_group_by(bound, table) else { continue };
+
+        let mut added = groupable_columns(bound, table);
+        if needs_packed_column(bound, table) && can_hide_packed_column(bound, table) {
             let name = format!("{}row_{table}", scan.unused_prefix());
             added.push(name.clone());
-            packed.columns.insert(table, name);
+            packed_columns.insert(table, name);
         }
-        mentions.insert(position, added.into_iter().map(|it| it + ", ").collect());
+        editor.insert(position, added.into_iter().map(|item| item + ", ").collect());
     }
-    for query in packed.columns.keys().map(|it| bound.relations[*it].query).collect::<BTreeSet<_>>() {
-        for (reference, sql) in packed.replacements(query) {
-            mentions.replace_reference(reference, &sql)?;
+
+    let queries: BTreeSet<QueryId> =
+        packed_columns.keys().map(|table| bound.relations[*table].query).collect();
+    for query in queries {
+        let unpacker = Unpacker { bound, packed_columns: &packed_columns, query };
+        for (reference, list) in unpacker.replacements().into_values() {
+            editor.replace_reference(reference, &list.join(", "))?;
         }
     }
-    Ok(packed.columns)
+    Ok(packed_columns)
 }
 
-struct Packed<'a> {
-    bound: &'a Bound<'a>,
-    columns: BTreeMap<RelationId, String>,
-}
+/// Where items can be inserted into GROUP BY. `None` unless the query groups by the table's primary key.
+fn position_in_group_by(bound: &Bound<'_>, table: RelationId) -> Option<i32> {
+    let relation = &bound.relations[table];
+    let primary_key = &bound.table(table)?.shape?.primary;
 
-impl<'a> Packed<'a> {
-    /// Whether GROUP BY may reject the column.
-    fn is_unsorted(&self, column: ColumnId) -> bool {
-        let groups = &self.bound.queries[self.bound.relations[column.relation].query].groups;
-        let kind = self.bound.definition(column).and_then(|it| Type::from_oid(it.oid));
-        let is_joined = |it: &Relation<'_>| matches!(&it.origin, Origin::Join(join) if join.using.as_flattened().contains(&Some(column)));
-        kind.is_none_or(|it| is_one_of(UNSORTED, it.name().trim_start_matches('_')))
-            && groups.iter().all(|it| it.column != Some(column))
-            && !self.bound.relations.iter().any(is_joined)
-    }
-
-    /// The column as its own query can name it.
-    fn qualified(&self, field: &Field) -> Option<String> {
-        let (relation, name) =
-            (&self.bound.relations[field.column?.relation], escape_identifier(field.name.as_ref()?));
-        match relation.origin {
-            Origin::Join(_) => Some(name),
-            _ => Some(format!("{}.{name}", escape_identifier(relation.alias.as_ref()?))),
-        }
-    }
-
-    fn row(&self, table: RelationId, query: QueryId) -> Option<String> {
-        let column = self.columns.get(&table).filter(|_| self.bound.relations[table].query == query)?;
-        Some(format!("(({column}::{}[])[1])", self.bound.table(table)?.shape?.path))
-    }
-
-    fn column(&self, column: Option<ColumnId>, query: QueryId) -> Option<String> {
-        let column = column.filter(|it| self.is_unsorted(*it))?;
-        let (row, name) = (self.row(column.relation, query)?, &self.bound.definition(column)?.name);
-        let shown = self.bound.relations[column.relation].fields[column.at].name.as_ref()?;
-        Some(format!("(SELECT {row}.{} AS {})", escape_identifier(name), escape_identifier(shown)))
-    }
-
-    fn replacements(&self, id: QueryId) -> Vec<(&'a ColumnRef, String)> {
-        let (query, references) = (&self.bound.queries[id], &self.bound.references);
-        let mut found: BTreeMap<i32, (&ColumnRef, Vec<String>)> = BTreeMap::new();
-        for Output { field, star, .. } in &query.outputs {
-            let Some(star) = star.and_then(as_reference) else { continue };
-            let sql = self.column(field.column, id).or_else(|| self.qualified(field));
-            found.entry(star.location).or_insert((star, Vec::new())).1.extend(sql);
-        }
-        for reference in after_grouping(query) {
-            let sql = self.column(references.column_at(reference.location), id);
-            found.extend(sql.map(|sql| (reference.location, (reference, vec![sql]))));
-        }
-        let mut add_row = |reference: &'a ColumnRef, is_expanded: bool| {
-            let table = references.row_at(reference.location)?;
-            let (row, alias) = (self.row(table, id)?, escape_identifier(self.bound.table(table)?.alias()));
-            let sql = if is_expanded { format!("{row}.*") } else { format!("(SELECT {row} AS {alias})") };
-            found.entry(reference.location).or_insert((reference, vec![sql]));
-            Some(())
-        };
-        let Some(node) = query.node else { return Vec::new() };
-        descend(node, |node| {
-            let list: Vec<&Node> = match node {
-                NodeRef::SelectStmt(it) => it
-                    .target_list
-                    .iter()
-                    .filter_map(value)
-                    .chain(it.values_lists.iter().flat_map(items))
-                    .collect(),
-                NodeRef::RowExpr(it) => it.args.iter().collect(),
-                NodeRef::ColumnRef(it) => return add_row(it, false).is_none(),
-                _ => return true,
-            };
-            for star in list.into_iter().filter(|it| expands(it)).filter_map(as_reference) {
-                add_row(star, true);
-            }
-            true
-        });
-        found.into_values().map(|(reference, list)| (reference, list.join(", "))).collect()
-    }
-}
-
-/// The position of an item of GROUP BY, if the items contain the table's primary key.
-fn grouped_at(bound: &Bound<'_>, table: RelationId) -> Option<i32> {
-    let (relation, primary) = (&bound.relations[table], &bound.table(table)?.shape?.primary);
-    let (mut grouped, mut position) = (Vec::new(), None);
+    let mut grouped = Vec::new();
+    let mut position = None;
     for term in &bound.queries[relation.query].groups {
-        position = Some(match term.written.node.as_ref()? {
+        match term.written.node.as_ref()? {
             NodeEnum::GroupingSet(_) => return None,
-            NodeEnum::AConst(it) => it.location,
-            NodeEnum::ColumnRef(it) => it.location,
+            NodeEnum::AConst(number) => position = Some(number.location),
+            NodeEnum::ColumnRef(reference) => position = Some(reference.location),
             _ => continue,
-        });
-        let column = term.column.and_then(|it| bound.source(it)).filter(|it| it.relation == table);
-        grouped.extend(column.and_then(|it| bound.definition(it)).map(|it| &it.name));
+        }
+
+        if let Some(column) = term.column.and_then(|column| bound.source(column))
+            && column.relation == table
+            && let Some(definition) = bound.definition(column)
+        {
+            grouped.push(&definition.name);
+        }
     }
-    position.filter(|_| {
-        relation.alias.is_some() && !primary.is_empty() && primary.iter().all(|it| grouped.contains(&it))
-    })
+
+    let groups_by_key = !primary_key.is_empty() && primary_key.iter().all(|name| grouped.contains(&name));
+    if groups_by_key && relation.alias.is_some() { position } else { None }
+}
+
+/// The table's columns that the statement uses, and that GROUP BY accepts.
+fn groupable_columns(bound: &Bound<'_>, table: RelationId) -> Vec<String> {
+    let Relation { fields, uses, .. } = &bound.relations[table];
+    let is_used = |column: ColumnId| uses.is_whole || uses.columns.contains(&column.at);
+
+    fields
+        .iter()
+        .filter(|field| field.column.is_some_and(|column| is_used(column) && !is_ungroupable(bound, column)))
+        .filter_map(|field| qualified_name(bound, field))
+        .collect()
+}
+
+/// Whether the query needs, for each group, the table's whole row or a column that cannot be grouped.
+fn needs_packed_column(bound: &Bound<'_>, table: RelationId) -> bool {
+    let query = &bound.queries[bound.relations[table].query];
+    let references = references_after_grouping(query);
+
+    let named = references.iter().filter_map(|reference| bound.references.column_at(reference.location));
+    let mut columns = named.chain(star_fields(query).filter_map(|field| field.column));
+
+    columns.any(|column| column.relation == table && is_ungroupable(bound, column))
+        || references.iter().any(|reference| bound.references.row_at(reference.location) == Some(table))
+}
+
+/// A star or a whole row would show the packed column, unless it can be rewritten.
+fn can_hide_packed_column(bound: &Bound<'_>, table: RelationId) -> bool {
+    let relation = &bound.relations[table];
+    let query = &bound.queries[relation.query];
+    !relation.uses.has_unbound_row && star_fields(query).all(|field| qualified_name(bound, field).is_some())
+}
+
+/// Whether GROUP BY may reject the column. It cannot if the statement already groups or joins by it.
+fn is_ungroupable(bound: &Bound<'_>, column: ColumnId) -> bool {
+    let builtin_type = bound.definition(column).and_then(|definition| Type::from_oid(definition.oid));
+    // The name of an array type begins with an underscore.
+    let may_lack_order =
+        builtin_type.is_none_or(|kind| is_one_of(UNSORTED, kind.name().trim_start_matches('_')));
+
+    let groups = &bound.queries[bound.relations[column.relation].query].groups;
+    let joins_by_column = |relation: &Relation<'_>| match &relation.origin {
+        Origin::Join(join) => join.using.as_flattened().contains(&Some(column)),
+        _ => false,
+    };
+
+    may_lack_order
+        && groups.iter().all(|term| term.column != Some(column))
+        && !bound.relations.iter().any(joins_by_column)
+}
+
+/// The column as its own query can name it.
+fn qualified_name(bound: &Bound<'_>, field: &Field) -> Option<String> {
+    let relation = &bound.relations[field.column?.relation];
+    let name = escape_identifier(field.name.as_ref()?);
+
+    match relation.origin {
+        Origin::Join(_) => Some(name),
+        _ => Some(format!("{}.{name}", escape_identifier(relation.alias.as_ref()?))),
+    }
+}
+
+/// The columns for which the stars of the select list stand.
+fn star_fields<'q>(query: &'q Query<'_>) -> impl Iterator<Item = &'q Field> {
+    query.outputs.iter().filter(|output| output.star.is_some()).map(|output| &output.field)
 }
 
 /// The references that may be evaluated for each group, except the stars of the select list.
-fn after_grouping<'a>(query: &Query<'a>) -> Vec<&'a ColumnRef> {
-    fn add<'a>(node: NodeRef<'a>, is_own: bool, found: &mut Vec<&'a ColumnRef>) {
-        descend(node, |node| {
-            match node {
-                NodeRef::ColumnRef(reference) => found.push(reference),
-                NodeRef::SelectStmt(_) if is_own => add(node, false, found),
-                NodeRef::FuncCall(it)
-                    if is_own && it.over.is_none() && is_any_aggregate(&function_name(it)) => {}
-                _ => return true,
-            }
+fn references_after_grouping<'a>(query: &Query<'a>) -> Vec<&'a ColumnRef> {
+    let Some(select) = query.select() else { return Vec::new() };
+    let outputs = query.outputs.iter().filter_map(|output| output.value);
+    let clauses = [&select.sort_clause, &select.distinct_clause, &select.window_clause].into_iter().flatten();
+    let expressions = outputs.chain(clauses).chain(select.having_clause.as_deref());
+
+    let mut references = Vec::new();
+    for node in expressions.filter_map(|expression| expression.node.as_ref()) {
+        add_references(node.to_ref(), false, &mut references);
+    }
+    references
+}
+
+/// Skips the arguments of the query's own aggregates, which are evaluated before the grouping.
+fn add_references<'a>(node: NodeRef<'a>, is_in_subquery: bool, references: &mut Vec<&'a ColumnRef>) {
+    descend(node, |node| match node {
+        NodeRef::ColumnRef(reference) => {
+            references.push(reference);
             false
+        }
+        NodeRef::SelectStmt(_) if !is_in_subquery => {
+            add_references(node, true, references);
+            false
+        }
+        NodeRef::FuncCall(call) if !is_in_subquery && call.over.is_none() => {
+            !is_any_aggregate(&function_name(call))
+        }
+        _ => true,
+    });
+}
+
+/// By position in the text: a reference, and the expressions that replace it. A star gets one for each of its columns.
+type Replacements<'a> = BTreeMap<i32, (&'a ColumnRef, Vec<String>)>;
+
+/// Makes one query read values back from the packed columns of its tables.
+struct Unpacker<'a> {
+    bound: &'a Bound<'a>,
+    packed_columns: &'a BTreeMap<RelationId, String>,
+    query: QueryId,
+}
+
+impl<'a> Unpacker<'a> {
+    fn replacements(&self) -> Replacements<'a> {
+        let query = &self.bound.queries[self.query];
+        let mut replacements = Replacements::new();
+        let Some(node) = query.node else { return replacements };
+
+        // A star of the select list becomes a list of its columns.
+        for Output { field, star, .. } in &query.outputs {
+            let Some(star) = star.and_then(as_reference) else { continue };
+            let (_, list) = replacements.entry(star.location).or_insert((star, Vec::new()));
+            list.extend(self.unpacked_column(field.column).or_else(|| qualified_name(self.bound, field)));
+        }
+
+        for reference in references_after_grouping(query) {
+            if let Some(sql) = self.unpacked_column(self.bound.references.column_at(reference.location)) {
+                replacements.insert(reference.location, (reference, vec![sql]));
+            }
+        }
+
+        self.add_whole_rows(node, &mut replacements);
+        replacements
+    }
+
+    /// Adds each `alias` and `alias.*` that has no replacement yet. A list is visited before the references in it.
+    fn add_whole_rows(&self, query: NodeRef<'a>, replacements: &mut Replacements<'a>) {
+        descend(query, |node| {
+            for star in expanded_stars(node) {
+                if let Some((row, _)) = self.row_of_reference(star) {
+                    replacements.entry(star.location).or_insert((star, vec![format!("{row}.*")]));
+                }
+            }
+
+            if let NodeRef::ColumnRef(reference) = node
+                && let Some((row, alias)) = self.row_of_reference(reference)
+            {
+                let sql = format!("(SELECT {row} AS {alias})");
+                replacements.entry(reference.location).or_insert((reference, vec![sql]));
+                return false;
+            }
+            true
         });
     }
-    let (Some(select), mut found) = (query.select(), Vec::new()) else { return Vec::new() };
-    let clauses = [&select.sort_clause, &select.distinct_clause, &select.window_clause].into_iter().flatten();
-    let nodes =
-        query.outputs.iter().filter_map(|it| it.value).chain(clauses).chain(select.having_clause.as_deref());
-    for node in nodes.filter_map(|it| it.node.as_ref()) {
-        add(node.to_ref(), true, &mut found);
+
+    /// If the reference means a whole row that is packed: an expression for that row, and its table's quoted alias.
+    fn row_of_reference(&self, reference: &ColumnRef) -> Option<(String, String)> {
+        let table = self.bound.references.row_at(reference.location)?;
+        Some((self.unpacked_row(table)?, escape_identifier(self.bound.table(table)?.alias())))
     }
-    found
+
+    /// `None` if the table has no packed column, or belongs to another query.
+    fn unpacked_row(&self, table: RelationId) -> Option<String> {
+        let packed_column = self.packed_columns.get(&table)?;
+        if self.bound.relations[table].query != self.query {
+            return None;
+        }
+
+        let row_type = &self.bound.table(table)?.shape?.path;
+        Some(format!("(({packed_column}::{row_type}[])[1])"))
+    }
+
+    /// `None` if the query can use the column as it is. The subquery keeps the name of the result's column.
+    fn unpacked_column(&self, column: Option<ColumnId>) -> Option<String> {
+        let column = column.filter(|column| is_ungroupable(self.bound, *column))?;
+        let row = self.unpacked_row(column.relation)?;
+
+        let name = &self.bound.definition(column)?.name;
+        let name_in_query = self.bound.relations[column.relation].fields[column.at].name.as_ref()?;
+        Some(format!("(SELECT {row}.{} AS {})", escape_identifier(name), escape_identifier(name_in_query)))
+    }
+}
+
+/// The stars that PostgreSQL expands into columns: those directly in a select list, in VALUES or in ROW.
+fn expanded_stars(node: NodeRef<'_>) -> Vec<&ColumnRef> {
+    let list: Vec<&Node> = match node {
+        NodeRef::SelectStmt(select) => {
+            let outputs = select.target_list.iter().filter_map(value);
+            outputs.chain(select.values_lists.iter().flat_map(items)).collect()
+        }
+        NodeRef::RowExpr(row) => row.args.iter().collect(),
+        _ => Vec::new(),
+    };
+    list.into_iter().filter(|item| expands(item)).filter_map(as_reference).collect()
 }

@@ -1,22 +1,58 @@
-//! The plan for any statement that needs rows of several shards in one place.
+//! Plans a statement that needs rows of several shards in one place.
 //!
-//! Each shard returns the needed rows of all tables, and the results of the subqueries that it can compute, with one
-//! query, so that they come from one snapshot. The statement then runs with these rows in their places. They are in
-//! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
+//! The router *fetches* the needed rows from the shards, and PostgreSQL runs the statement with these rows as parameters.
+//! This folder only writes the SQL. The router's `session/execute/fetch.rs` runs it. For example:
 //!
-//! Small sources can be read before that, and restrict the others: see `restrictions` and `schedule`. So can the first rows of a
-//! sorted join (`first_rows`), and the rows that a statement changes (`target`).
+//! ```text
+//! the client sends  SELECT h.b FROM orders o JOIN home h ON h.k = o.a WHERE o.b > 5
+//! source 0          SELECT o.a, o.b FROM orders o WHERE o.b > 5         on each shard
+//! source 1          SELECT h.k, h.b FROM home h                         on shard 0
+//! PostgreSQL runs   SELECT h.b FROM unnest($1) o JOIN unnest($2) h ON h.k = o.a WHERE o.b > 5
+//! ```
 //!
-//! What the shards compute, they compute for all their rows, and before the statement runs. In a *cautious* plan, they
-//! compute only what cannot fail and reads no setting. PostgreSQL then decides for which rows all else is evaluated.
+//! A shard returns its sources with one query, so they come from one snapshot. The rows are in PostgreSQL's binary format,
+//! so their values, types and collations do not depend on any setting.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | *source* | the rows for one mention of a table, or for one subquery: [`Source`] |
+//! | *carrier* | an array parameter that holds the rows of a source, or one of its columns |
+//! | *in place* | the statement reads the real table, and not fetched rows |
+//! | *restriction* | a condition that leaves out the rows of a source that the statement cannot use |
+//! | *driver* | a source whose rows a restriction needs. If source 1 above is small, it can drive source 0 |
+//! | *portable* | an expression that any shard can compute, with the same result |
+//! | *cautious* | a plan in which the shards compute only what cannot fail and reads no setting |
+//!
+//! The shards compute their expressions for all their rows, and before the statement runs. So an expression can fail for a row
+//! that one server would have skipped. A cautious plan leaves such expressions to the statement.
+//!
+//! # Steps
+//!
+//! [`Fetch::with_options`] parses and binds the statement, and then takes these steps:
+//!
+//! 1. `subqueries` makes a source of each subquery that the shards can compute. `decorrelate` and `partial_groups` may rewrite
+//!    the statement to get more such subqueries. Planning then starts again with the new text.
+//! 2. `tables` makes sources of the other tables. `pushdown` and `first_rows` reduce their rows, `grouping` keeps GROUP BY
+//!    valid, and `index` speeds up lookups.
+//! 3. `statistics` makes sources of `quartet.activity` and `quartet.tables`.
+//! 4. `target` adds the table that an UPDATE or DELETE changes, as a possible driver.
+//! 5. `restrictions` finds the restrictions, with `lineage` and `constants`.
+//! 6. `phantoms` checks whether a driver that is read in place could make the statement fail. If so, planning starts again,
+//!    and such drivers are fetched.
+//!
+//! Steps 1 to 3 record their changes of the text in the `editor`, which applies them at the end.
+//! The plan only lists the possible restrictions. While the router fetches, `schedule` chooses among them.
 
 mod constants;
 mod decorrelate;
+mod editor;
 mod first_rows;
+mod from_items;
 mod grouping;
 mod index;
 mod lineage;
-mod mentions;
 mod partial_groups;
 mod phantoms;
 mod pushdown;
@@ -34,9 +70,10 @@ use std::sync::Arc;
 use pg_query::NodeRef;
 use quartet_pgwire::SqlError;
 
+use editor::Editor;
 use first_rows::Cut;
+use from_items::{listed_tables, written_path};
 use lineage::Lineage;
-use mentions::{Mentions, listed_tables, written_path};
 use source::{Guess, Source, union};
 
 use crate::bind::binder::bind;
@@ -48,19 +85,21 @@ use crate::parse::expression::multi_shard_error;
 use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::Schema;
 
-/// Planning begins again after each subquery that has become a join, and each table that is grouped before one.
-const JOINS_MAX: usize = 16;
+/// How often `decorrelate` and `partial_groups` may rewrite one statement. Planning starts again each time.
+const REWRITES_MAX: usize = 16;
 /// A statement with more sources gets no restrictions. Finding and trying them would take too long.
 const RESTRICTED_SOURCES_MAX: usize = 128;
 
+/// The plan: which rows to fetch, and the statement that reads them.
 #[derive(Debug, Default)]
 pub struct Fetch {
-    /// The plan is valid only if there are none. Add these queries to [`Site::described`], and plan again.
+    /// Queries whose columns the planner must know. If there are any, the plan is not valid yet: add them to
+    /// [`Site::described`], and plan again.
     pub undescribed: Vec<String>,
     pub sources: Vec<Source>,
     /// The statement with one more parameter for each carrier.
     pub sql: String,
-    /// Quoted names of the tables that it updates or deletes from.
+    /// Quoted names of the tables that the statement updates or deletes from.
     pub changed: Vec<String>,
 }
 
@@ -69,7 +108,7 @@ pub struct Fetch {
 pub struct Site<'a> {
     /// The number of the statement's own parameters.
     pub parameters: usize,
-    /// It runs on shard 0 with the snapshot of the fetched rows, so it can read the tables there itself.
+    /// The statement runs on shard 0 with the snapshot of the fetched rows, so it can read that shard's tables in place.
     pub sees_first_shard: bool,
     /// Names of the session's temporary relations.
     pub temporary: &'a BTreeSet<String>,
@@ -77,81 +116,21 @@ pub struct Site<'a> {
     pub described: &'a HashMap<String, Vec<Column>>,
     /// The array type in which values of a type can move.
     pub array_of: &'a (dyn Fn(u32) -> Option<u32> + Sync),
-    /// For each source, once the rows have been fetched.
+    /// Where the rows of each source are. Empty before the fetch. If some rows were too many for a parameter, the router
+    /// plans again with this list.
     pub stored: &'a [Stored],
 }
 
-/// What a plan may do. The default needs nothing more of the router than to fetch the rows and run the statement.
+/// What a plan may do. With the default, the router only has to fetch the rows and run the statement.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct FetchOptions {
-    /// For a statement that has failed in what the shards have computed. Some statements get a cautious plan anyway.
+    /// The router sets this after the shards have failed to compute an expression. Some statements get a cautious plan anyway.
     pub is_cautious: bool,
     /// A sorted join may read only the first rows of a table, and this many more. [`Fetch::proof`] must then be checked.
     pub spare_rows: Option<usize>,
     /// The plan may have a [`Fetch::target`].
     pub target_drives: bool,
-}
-
-/// The making of a [`Fetch`] for one text of the statement.
-struct Fetcher<'a> {
-    schema: &'a Schema,
-    statement: &'a Statement,
-    bound: &'a Bound<'a>,
-    site: Site<'a>,
-    options: FetchOptions,
-    /// The cut, until its table has become a source.
-    cut: Option<Cut>,
-    /// False if shard 0's own tables must be fetched although the statement could read them: see `phantoms`.
-    reads_drivers_in_place: bool,
-    mentions: Mentions<'a>,
-    lineage: Lineage,
-    fetch: Fetch,
-}
-
-impl Fetcher<'_> {
-    fn add_restrictions(&mut self) {
-        let (scan, sources) = (&self.statement.scan, &mut self.fetch.sources);
-        // Sources and conditions may be evaluated more than once.
-        let of_relations =
-            scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
-        let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
-            && self.schema.implied(scan) == Effects::default()
-            && !self.bound.compares_oids;
-        let is_described = self.fetch.undescribed.is_empty();
-        if !is_described || !is_harmless || !(1..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
-            return;
-        }
-
-        constants::add_constants(self.bound, &mut self.lineage, sources.len());
-        for (source, mut restriction) in
-            restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
-        {
-            restriction.drivers.retain(|it| *it < sources.len());
-            if restriction.drivers.is_empty() {
-                sources[source].guess = sources[source].guess.min(Guess::Filtered);
-            }
-            sources[source].restrictions.push(restriction);
-        }
-    }
-
-    fn finish(self) -> Result<Fetch, SqlError> {
-        let (next_parameter, _) = self.place_of(self.fetch.sources.len());
-        if next_parameter > usize::from(u16::MAX) {
-            return Err(multi_shard_error("this number of parameters"));
-        }
-
-        let bound = self.bound;
-        let queries = bound.queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::InsertStmt(_))));
-        let changed = queries.filter_map(|it| Some(written_path(bound.table(it.target?)?.range))).collect();
-        Ok(Fetch { changed, sql: self.mentions.edited(), ..self.fetch })
-    }
-
-    /// The number of a source's first parameter, and where its rows are.
-    fn place_of(&self, source: usize) -> (usize, Stored) {
-        let used: usize = self.fetch.sources[..source].iter().map(|source| source.carriers.len()).sum();
-        (self.site.parameters + used + 1, self.site.stored.get(source).copied().unwrap_or_default())
-    }
 }
 
 impl Fetch {
@@ -166,14 +145,16 @@ impl Fetch {
         site: Site<'_>,
         options: FetchOptions,
     ) -> Result<Self, SqlError> {
+        // Only these survive when planning starts again.
         let mut text = text.to_owned();
         let mut undescribed = Vec::new();
-        let mut joins = 0;
+        let mut rewrites = 0;
         let mut reads_drivers_in_place = true;
 
         loop {
             let statement = &read_one(&text)?;
-            let (scan, depth) = (&statement.scan, statement.depth);
+            let scan = &statement.scan;
+            let depth = statement.depth;
             let is_cautious = options.is_cautious
                 || schema.changes_settings(scan)
                 || schema.portable().implies_unsharded(scan);
@@ -185,7 +166,8 @@ impl Fetch {
             if is_cautious {
                 bound.functions = Arc::new(bound.functions.cautious());
             }
-            let mut fetcher = Fetcher {
+
+            let mut planner = FetchPlanner {
                 schema,
                 statement,
                 bound: &bound,
@@ -193,51 +175,146 @@ impl Fetch {
                 options: FetchOptions { is_cautious, ..options },
                 cut: None,
                 reads_drivers_in_place,
-                mentions: Mentions::of(&text),
+                editor: Editor::new(&text),
                 lineage: Lineage::default(),
                 fetch: Self { undescribed, ..Self::default() },
             };
 
-            let better = depth.with_stack(|| fetcher.add_subqueries());
-            if let Some(better) = better.filter(|_| joins < JOINS_MAX) {
-                undescribed = fetcher.fetch.undescribed;
-                text = better;
-                joins += 1;
+            if let Some(rewritten) = depth.with_stack(|| planner.add_subqueries())
+                && rewrites < REWRITES_MAX
+            {
+                undescribed = planner.fetch.undescribed;
+                text = rewritten;
+                rewrites += 1;
                 continue;
             }
 
-            depth.with_stack(|| fetcher.add_tables().and_then(|()| fetcher.add_statistics()))?;
-            depth.with_stack(|| {
-                fetcher.add_target();
-                fetcher.add_restrictions();
-                fetcher.keep_useful_target();
-            });
+            depth.with_stack(|| planner.add_tables_and_restrictions())?;
+
             if reads_drivers_in_place
-                && depth.with_stack(|| phantoms::come_from_drivers(&bound, &fetcher.fetch.sources))
+                && depth.with_stack(|| phantoms::must_fetch_drivers(&bound, &planner.fetch.sources))
             {
-                undescribed = fetcher.fetch.undescribed;
+                undescribed = planner.fetch.undescribed;
                 reads_drivers_in_place = false;
                 continue;
             }
-            return fetcher.finish();
+
+            return planner.finish();
         }
     }
 
-    /// The query for a shard. Each of its rows has the index of a source, and one row of that. `None` if it has none.
+    /// The query for one shard, without drivers. Each of its rows has the index of a source, and one row of that source.
+    /// `is_first`: the shard also returns the sources that are not sharded. `None` if it has nothing to return.
     pub fn query(&self, is_first: bool) -> Option<String> {
-        let own = self.sources.iter().enumerate().filter(|(_, source)| source.is_sharded || is_first);
-        union(own.filter(|(_, it)| !it.is_in_place).map(|(at, it)| it.query(at, &BTreeSet::new())))
+        let no_drivers = BTreeSet::new();
+        let is_fetched_here = |source: &Source| (source.is_sharded || is_first) && !source.is_in_place;
+
+        let sources = self.sources.iter().enumerate().filter(|(_, source)| is_fetched_here(source));
+        union(sources.map(|(at, source)| source.query(at, &no_drivers)))
     }
 }
 
-/// Replaces views with their queries, which are given by the views' names.
+/// Replaces views with their queries. `queries` has them by the views' names.
 pub fn inline(text: &str, queries: &BTreeMap<String, String>) -> Result<String, SqlError> {
-    let (statement, schema, mut mentions) = (read_one(text)?, Schema::default(), Mentions::of(text));
+    let statement = read_one(text)?;
+    let schema = Schema::default();
     let bound = statement.depth.with_stack(|| bind(&schema, &statement, None));
+
+    let mut editor = Editor::new(text);
     for (relation, table) in statement.depth.with_stack(|| listed_tables(&statement, &bound))? {
         if let Some(query) = queries.get(&table.range.relname) {
-            mentions.replace(table.range, &bound.relations[relation].uses, &format!("({query})"))?;
+            editor.replace_table(table.range, &bound.relations[relation].uses, &format!("({query})"))?;
         }
     }
-    Ok(mentions.edited())
+    Ok(editor.finish())
+}
+
+/// Builds a [`Fetch`] for one text of the statement. Each step adds its methods in its own file.
+struct FetchPlanner<'a> {
+    schema: &'a Schema,
+    statement: &'a Statement,
+    bound: &'a Bound<'a>,
+    site: Site<'a>,
+    options: FetchOptions,
+    /// Kept here until its table has become a source: see `first_rows`.
+    cut: Option<Cut>,
+    /// False if shard 0's own tables must be fetched although the statement could read them: see `phantoms`.
+    reads_drivers_in_place: bool,
+    editor: Editor<'a>,
+    lineage: Lineage,
+    /// The plan so far.
+    fetch: Fetch,
+}
+
+impl FetchPlanner<'_> {
+    /// Steps 2 to 5.
+    fn add_tables_and_restrictions(&mut self) -> Result<(), SqlError> {
+        self.add_tables()?;
+        self.add_statistics()?;
+        self.add_target();
+        self.add_restrictions();
+        self.remove_useless_target();
+        Ok(())
+    }
+
+    fn add_restrictions(&mut self) {
+        let source_count = self.fetch.sources.len();
+        let is_described = self.fetch.undescribed.is_empty();
+        if !is_described || !self.can_read_again() || !(1..=RESTRICTED_SOURCES_MAX).contains(&source_count) {
+            return;
+        }
+
+        constants::add_constants(self.bound, &mut self.lineage, source_count);
+
+        let prefix = self.statement.scan.unused_prefix();
+        for (at, mut restriction) in restrictions::find(self.bound, &self.lineage, &prefix) {
+            // Higher numbers stand for constants. They are not fetched, so the restriction does not wait for them.
+            restriction.drivers.retain(|driver| *driver < source_count);
+
+            let source = &mut self.fetch.sources[at];
+            if restriction.drivers.is_empty() {
+                source.guess = source.guess.min(Guess::Filtered);
+            }
+            source.restrictions.push(restriction);
+        }
+    }
+
+    /// With restrictions, sources and conditions may be evaluated more than once. That must have no effect.
+    fn can_read_again(&self) -> bool {
+        let scan = &self.statement.scan;
+        let relations = scan.relations.iter().filter_map(|(_, name)| self.schema.relations.get(name));
+        let read_effects: Effects = relations.map(|relation| relation.read).collect();
+        let only_reads_shards = (read_effects | Effects::SHARDED) == Effects::SHARDED;
+
+        only_reads_shards && self.schema.implied(scan) == Effects::default() && !self.bound.compares_oids
+    }
+
+    fn finish(self) -> Result<Fetch, SqlError> {
+        let next_parameter = self.first_parameter(self.fetch.sources.len());
+        if next_parameter > usize::from(u16::MAX) {
+            return Err(multi_shard_error("this number of parameters"));
+        }
+
+        let bound = self.bound;
+        let changed = bound
+            .queries
+            .iter()
+            .filter(|query| !matches!(query.node, Some(NodeRef::InsertStmt(_))))
+            .filter_map(|query| bound.table(query.target?))
+            .map(|table| written_path(table.range))
+            .collect();
+        Ok(Fetch { changed, sql: self.editor.finish(), ..self.fetch })
+    }
+
+    /// The number of the parameter with a source's first carrier. The source may be the next one to be added.
+    fn first_parameter(&self, source: usize) -> usize {
+        let earlier = &self.fetch.sources[..source];
+        let carriers: usize = earlier.iter().map(|source| source.carriers.len()).sum();
+        self.site.parameters + carriers + 1
+    }
+
+    /// Where the rows of a source are. Before the fetch, the plan assumes that they fit into the parameters.
+    fn stored(&self, source: usize) -> Stored {
+        self.site.stored.get(source).copied().unwrap_or_default()
+    }
 }

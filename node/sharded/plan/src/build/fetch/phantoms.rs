@@ -3,40 +3,28 @@
 //! If rows are left out, an outer join pads others with NULLs, and a group gets a lower count. A later join removes
 //! these rows, so the result is right. But an expression such as `100 / count(n)` may have failed for them before.
 
-use pg_query::Node;
-
 use super::source::Source;
-use crate::bind::bound::{Bound, ColumnId, Origin, QueryId};
+use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, Relation};
 
-/// Whether a table that the statement reads whole restricts another source with only a part of its rows. Its other rows
-/// then lack their partners, so it must be fetched instead.
-pub(super) fn come_from_drivers(bound: &Bound<'_>, sources: &[Source]) -> bool {
-    let leaves_rows_alone = |(at, table): (usize, &Source)| {
-        let mut restricted = sources.iter().enumerate().filter(|(_, other)| other.drivers().contains(&at));
-        // Two sources that restrict only each other lose no partners.
-        table.is_in_place
-            && restricted
-                .any(|(other, _)| table.restrictions.iter().any(|it| !it.drivers.iter().eq([&other])))
-    };
-    let has_outer_join = bound
-        .relations
-        .iter()
-        .any(|it| matches!(&it.origin, Origin::Join(join) if join.padded().contains(&true)));
-    let has_phantoms = has_outer_join || bound.queries.len() > 1;
+/// Whether the drivers that are read in place can cause phantoms, and the statement could fail for these.
+pub(super) fn must_fetch_drivers(bound: &Bound<'_>, sources: &[Source]) -> bool {
+    let can_have_phantoms = bound.relations.iter().any(is_outer_join) || bound.queries.len() > 1;
+    if !can_have_phantoms || !(0..sources.len()).any(|driver| leaves_rows_without_partners(sources, driver)) {
+        return false;
+    }
 
-    // The outputs of the statement itself are computed only for real rows.
-    let notices =
-        || can_fail_in_conditions(bound, 0) || (1..bound.queries.len()).any(|it| can_fail(bound, it));
-    has_phantoms && sources.iter().enumerate().any(leaves_rows_alone) && notices()
+    // Query 0 is the statement itself. Its outputs are computed only for real rows.
+    can_fail_in_conditions(bound, 0) || (1..bound.queries.len()).any(|query| can_fail(bound, query))
 }
 
 /// Whether an outer join of the column's query can put NULL in its place.
 pub(super) fn is_padded(bound: &Bound<'_>, column: ColumnId) -> bool {
+    // Goes up from the column's relation through its joins. In the list of relations, a join comes after its sides.
     let mut item = column.relation;
-    // A join comes after its sides.
     for (id, relation) in bound.relations.iter().enumerate() {
         let Origin::Join(join) = &relation.origin else { continue };
-        let Some(side) = join.sides.iter().position(|it| *it == item) else { continue };
+        let Some(side) = join.sides.iter().position(|side| *side == item) else { continue };
+
         if join.padded()[side] {
             return true;
         }
@@ -45,20 +33,39 @@ pub(super) fn is_padded(bound: &Bound<'_>, column: ColumnId) -> bool {
     false
 }
 
-/// Whether the query evaluates an expression that is not harmless.
+/// Whether the query evaluates an expression that may fail for some row, or reads a setting.
 pub(super) fn can_fail(bound: &Bound<'_>, query: QueryId) -> bool {
-    let is_harmless = |node: &Node| bound.functions.is_harmless(node);
-    let has_harmless_outputs = bound.queries[query].select().is_some_and(|select| {
-        let lists = select.target_list.iter().chain(&select.sort_clause).chain(&select.group_clause);
-        lists.chain(select.having_clause.as_deref()).all(is_harmless)
-    });
-    !has_harmless_outputs || can_fail_in_conditions(bound, query)
+    let Some(select) = bound.queries[query].select() else { return true };
+    let lists = select.target_list.iter().chain(&select.sort_clause).chain(&select.group_clause);
+    let mut expressions = lists.chain(select.having_clause.as_deref());
+
+    expressions.any(|node| !bound.functions.is_harmless(node)) || can_fail_in_conditions(bound, query)
 }
 
+/// Like [`can_fail`], only for ON and WHERE.
 fn can_fail_in_conditions(bound: &Bound<'_>, query: QueryId) -> bool {
-    let joins = bound.relations.iter().filter(|it| it.query == query).filter_map(|it| match &it.origin {
+    let relations = bound.relations.iter().filter(|relation| relation.query == query);
+    let on_clauses = relations.filter_map(|relation| match &relation.origin {
         Origin::Join(join) => join.node.quals.as_deref(),
         _ => None,
     });
-    joins.chain(bound.queries[query].condition).any(|it| !bound.functions.is_harmless(it))
+
+    let mut conditions = on_clauses.chain(bound.queries[query].condition);
+    conditions.any(|condition| !bound.functions.is_harmless(condition))
+}
+
+/// Whether the statement reads all rows of this table in place, while only some of them restrict another source. The
+/// partners of its other rows are then not fetched.
+fn leaves_rows_without_partners(sources: &[Source], driver: usize) -> bool {
+    let table = &sources[driver];
+    // Two sources that restrict only each other lose no partners.
+    let is_restricted_only_by =
+        |other: usize| table.restrictions.iter().all(|restriction| restriction.drivers.iter().eq([&other]));
+    let mut restricted = (0..sources.len()).filter(|other| sources[*other].drivers().contains(&driver));
+
+    table.is_in_place && restricted.any(|other| !is_restricted_only_by(other))
+}
+
+fn is_outer_join(relation: &Relation<'_>) -> bool {
+    matches!(&relation.origin, Origin::Join(join) if join.padded().contains(&true))
 }

@@ -1,4 +1,6 @@
-//! Finds the rows of each table that a query cannot use, so that they are not fetched.
+//! Finds the clauses of a query that the shards can apply when they read a table, so that fewer rows are fetched.
+//!
+//! The statement keeps these clauses, and applies them again to the fetched rows.
 
 use std::collections::HashMap;
 
@@ -20,127 +22,206 @@ use crate::schema::key::Key;
 use crate::schema::placement::KeyType;
 use crate::schema::shape::{Column, Shape};
 
+/// What the shards can apply to one table.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
-    /// Rows for which one is not true do not change the result.
+pub(super) struct Pushdown {
+    /// A row that fails one of these cannot change the result.
     pub(super) conditions: Vec<String>,
     /// The parts of WHERE and ON that are among the conditions.
     pub(super) applied: Vec<Node>,
-    /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions.
+    /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions. Otherwise empty.
     pub(super) first_rows: String,
-    /// GROUP BY, if equal rows count only once.
-    pub(super) groups: String,
+    /// GROUP BY, if equal rows count only once. Otherwise empty.
+    pub(super) group_by: String,
     pub(super) guess: Guess,
 }
 
-/// All rows of a table without findings are needed.
-pub(super) fn findings(bound: &Bound<'_>, queries: &[Query<'_>]) -> HashMap<RelationId, Findings> {
-    let mut found = HashMap::new();
-    for query in queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::MergeStmt(_)))) {
-        let conditions = query.condition.map(conjuncts).unwrap_or_default();
+/// The pushdown for each table of these queries. A table without an entry is needed whole.
+pub(super) fn find(bound: &Bound<'_>, queries: &[Query<'_>]) -> HashMap<RelationId, Pushdown> {
+    let mut pushdowns = HashMap::new();
+    for query in queries.iter().filter(|query| !matches!(query.node, Some(NodeRef::MergeStmt(_)))) {
+        let parts = query.condition.map(conjuncts).unwrap_or_default();
         for item in &query.from {
-            add_item(bound, *item, &conditions, &conditions, &mut found);
+            add_item(bound, *item, Conditions::all(&parts), &mut pushdowns);
         }
     }
-    found
+    pushdowns
 }
 
-/// The findings for the table that an UPDATE or DELETE changes.
-pub(super) fn target_findings(bound: &Bound<'_>, query: &Query<'_>) -> Option<Findings> {
-    let conditions = conjuncts(query.condition?);
-    Some(Table::of(bound, query.target?)?.findings(&conditions, &conditions))
+/// The pushdown for the table that an UPDATE or DELETE changes.
+pub(super) fn for_target(bound: &Bound<'_>, query: &Query<'_>) -> Option<Pushdown> {
+    let parts = conjuncts(query.condition?);
+    let table = KnownTable::of(bound, query.target?)?;
+    Some(table.pushdown(Conditions::all(&parts)))
 }
 
 /// The first items of the query's ORDER BY, as far as they are columns of this table.
 pub(super) fn sort_items(bound: &Bound<'_>, query: &Query<'_>, table: RelationId) -> Vec<String> {
-    let Some((select, table)) = query.select().zip(Table::of(bound, table)) else { return Vec::new() };
-    select
-        .sort_clause
-        .iter()
-        .zip(&query.order)
-        .map_while(|(node, term)| table.sort_item(node, term))
-        .collect()
+    let Some(select) = query.select() else { return Vec::new() };
+    let Some(table) = KnownTable::of(bound, table) else { return Vec::new() };
+
+    let items = select.sort_clause.iter().zip(&query.order);
+    items.map_while(|(node, term)| table.sort_item(node, term)).collect()
 }
 
-/// `filters`: conditions that remove rows of the item itself. `known`: those that every row of the result meets.
+/// Whether each row of the result is computed from one row of FROM, with portable expressions.
+pub(super) fn is_row_by_row(bound: &Bound<'_>, select: &SelectStmt) -> bool {
+    let mut values = select.target_list.iter().chain(&select.sort_clause);
+    // A DISTINCT without ON has one empty node.
+    let has_distinct_on = select.distinct_clause.iter().any(|item| item.node.is_some());
+
+    select.group_clause.is_empty()
+        && select.having_clause.is_none()
+        && select.window_clause.is_empty()
+        && !has_distinct_on
+        && values.all(|value| bound.functions.is_portable(value) && !has_call(value, is_aggregate))
+}
+
+/// Whether the expression is itself a call of a function whose name passes the test.
+pub(super) fn is_call(node: &Node, test: fn(&str) -> bool) -> bool {
+    matches!(&node.node, Some(NodeEnum::FuncCall(call)) if test(&function_name(call)))
+}
+
+/// Whether equal values of the column cannot be told apart. Those of `char(n)` can differ in their trailing spaces.
+pub(super) fn has_identical_equals(column: &Column) -> bool {
+    column.compares_exactly_with(column) && column.oid != Type::BPCHAR.oid()
+}
+
+/// The parts of WHERE and ON that concern one item of FROM.
+#[derive(Clone, Copy)]
+struct Conditions<'a> {
+    /// A row of the item that fails one of these can be left out.
+    filters: &'a [&'a Node],
+    /// These are true wherever a row of the item is in the result. They only serve to derive more conditions.
+    known: &'a [&'a Node],
+}
+
+impl<'a> Conditions<'a> {
+    fn all(parts: &'a [&'a Node]) -> Self {
+        Self { filters: parts, known: parts }
+    }
+}
+
+/// Passes the conditions down through joins, and adds the pushdown of each table that they reach.
 fn add_item(
     bound: &Bound<'_>,
-    relation: RelationId,
-    filters: &[&Node],
-    known: &[&Node],
-    found: &mut HashMap<RelationId, Findings>,
+    item: RelationId,
+    conditions: Conditions<'_>,
+    pushdowns: &mut HashMap<RelationId, Pushdown>,
 ) {
-    match &bound.relations[relation].origin {
+    match &bound.relations[item].origin {
         Origin::Table(_) => {
-            if let Some(table) = Table::of(bound, relation) {
-                found.insert(relation, table.findings(filters, known));
+            if let Some(table) = KnownTable::of(bound, item) {
+                pushdowns.insert(item, table.pushdown(conditions));
             }
         }
         Origin::Join(join) => {
             let on = join.node.quals.as_deref().map(conjuncts).unwrap_or_default();
-            let both = [filters, &on].concat();
-            // An outer join keeps rows that fail ON, and makes up rows for those that are missing.
-            let sides: [(&[&Node], &[&Node]); 2] = match join.padded() {
-                [false, false] => [(&both, &both), (&both, &both)],
-                [false, true] => [(filters, filters), (&on, &both)],
-                [true, false] => [(&on, &both), (filters, filters)],
-                [true, true] => [(&[], &[]), (&[], &[])],
+            let filters_and_on = [conditions.filters, &on].concat();
+
+            // An outer join keeps the rows of one side although they fail ON. It pads the other side with NULLs where a
+            // row is missing, and the filters above the join could be true for these NULLs.
+            let inner = Conditions::all(&filters_and_on);
+            let kept = Conditions::all(conditions.filters);
+            let padded = Conditions { filters: &on, known: &filters_and_on };
+            let for_sides = match join.padded() {
+                [false, false] => [inner, inner],
+                [false, true] => [kept, padded],
+                [true, false] => [padded, kept],
+                [true, true] => [Conditions::all(&[]); 2],
             };
-            for (side, (filters, known)) in join.sides.into_iter().zip(sides) {
-                add_item(bound, side, filters, known, found);
+
+            for (side, conditions) in join.sides.into_iter().zip(for_sides) {
+                add_item(bound, side, conditions, pushdowns);
             }
         }
         _ => {}
     }
 }
 
-struct Table<'a> {
+/// One mention of a table whose columns are known.
+struct KnownTable<'a> {
     bound: &'a Bound<'a>,
     relation: RelationId,
     alias: &'a str,
     shape: &'a Shape,
 }
 
-impl<'a> Table<'a> {
-    /// `None` unless the relation is a table with known columns.
+impl<'a> KnownTable<'a> {
     fn of(bound: &'a Bound<'a>, relation: RelationId) -> Option<Self> {
         let table = bound.table(relation)?;
         Some(Self { bound, relation, alias: table.alias(), shape: table.shape? })
     }
 
-    fn findings(&self, filters: &[&Node], known: &[&Node]) -> Findings {
-        let mut found = Findings { groups: self.groups().unwrap_or_default(), ..Findings::default() };
+    fn pushdown(&self, Conditions { filters, known }: Conditions<'_>) -> Pushdown {
+        let mut pushdown = Pushdown { group_by: self.group_by().unwrap_or_default(), ..Pushdown::default() };
+
         for filter in filters {
-            if self.bound.functions.is_portable(filter)
-                && self.is_own(filter)
-                && let Ok(condition) = sql(&self.bound.references.renamed(filter, |column| self.name(column)))
-            {
-                found.conditions.push(condition);
-                found.applied.push(Node::clone(filter));
+            if let Some(condition) = self.condition(filter) {
+                pushdown.conditions.push(condition);
+                pushdown.applied.push(Node::clone(filter));
             }
         }
+        pushdown.conditions.extend(filters.iter().filter_map(|filter| self.derived_condition(filter, known)));
 
-        if found.applied.len() == filters.len() {
-            found.first_rows = self.first_rows().unwrap_or_default();
+        // A filter that only the statement applies could remove some of the first rows.
+        if pushdown.applied.len() == filters.len() {
+            pushdown.first_rows = self.first_rows().unwrap_or_default();
         }
-        found.conditions.extend(filters.iter().filter_map(|filter| self.implied(filter, known)));
 
-        if !found.first_rows.is_empty() {
-            found.guess = Guess::Few;
-        } else if !found.conditions.is_empty() {
-            found.guess = self.guess(filters);
+        if !pushdown.first_rows.is_empty() {
+            pushdown.guess = Guess::Few;
+        } else if !pushdown.conditions.is_empty() {
+            pushdown.guess = self.guess(filters);
         }
-        found
+        pushdown
+    }
+
+    /// The filter as SQL, if a shard can compute it from one row of the table.
+    fn condition(&self, filter: &Node) -> Option<String> {
+        if !self.bound.functions.is_portable(filter) || !self.needs_only_own_row(filter) {
+            return None;
+        }
+        sql(&self.bound.references.renamed(filter, |column| self.name(column))).ok()
+    }
+
+    /// Derives `own = constant` from the filter `own = other` and a known `other = constant`.
+    fn derived_condition(&self, filter: &Node, known: &[&Node]) -> Option<String> {
+        let bound = self.bound;
+        let (own, other) = sides(filter)
+            .filter_map(|(own, other)| bound.column(own).zip(bound.column(other)))
+            .find(|(own, _)| own.relation == self.relation)?;
+        let (_, constant) = known
+            .iter()
+            .flat_map(|condition| sides(condition))
+            .find(|(column, value)| bound.column(column) == Some(other) && Key::of(value).is_some())?;
+
+        let column = bound.definition(own)?;
+        if !column.compares_exactly_with(bound.definition(other)?) {
+            return None;
+        }
+
+        let name = self.quoted_name(own)?;
+        let constant = sql(constant).ok()?;
+        // A literal in quotes might be too large for this column's type.
+        if constant.starts_with('\'') && KeyType::of_oid(column.oid) == Some(KeyType::Integer) {
+            Some(format!("{name} = ({constant})::int8"))
+        } else {
+            Some(format!("{name} = {constant}"))
+        }
     }
 
     /// Judges the filters by the columns that they compare for equality.
     fn guess(&self, filters: &[&Node]) -> Guess {
-        let equalities = filters.iter().filter(|filter| self.is_own(filter)).flat_map(|filter| sides(filter));
-        let compared: Vec<&String> = equalities
-            .filter_map(|(column, _)| Some(&self.bound.definition(self.bound.column(column)?)?.name))
+        let compared: Vec<&String> = filters
+            .iter()
+            .filter(|filter| self.needs_only_own_row(filter))
+            .flat_map(|filter| sides(filter))
+            .filter_map(|(side, _)| self.bound.definition(self.bound.column(side)?))
+            .map(|column| &column.name)
             .collect();
 
-        if self.has_primary_key(&compared) {
+        if self.has_primary_key_among(&compared) {
             Guess::Few
         } else if compared.is_empty() {
             Guess::Filtered
@@ -149,33 +230,19 @@ impl<'a> Table<'a> {
         }
     }
 
-    fn has_primary_key(&self, columns: &[&String]) -> bool {
-        !self.shape.primary.is_empty() && self.shape.primary.iter().all(|name| columns.contains(&name))
-    }
-
-    /// EXISTS and IN need each row once.
-    fn groups(&self) -> Option<String> {
+    /// A GROUP BY that removes repeated rows, if the query ignores them.
+    fn group_by(&self) -> Option<String> {
         let relation = &self.bound.relations[self.relation];
-        let query = &self.bound.queries[relation.query];
-        let select = query.select()?;
-
-        let mut expressions = select.target_list.iter().chain(query.condition);
-        let ignores_repeats = matches!(query.link?, SubLinkType::ExistsSublink | SubLinkType::AnySublink)
-            && query.from == [self.relation]
-            && is_plain(self.bound, select)
-            && select.limit_count.is_none()
-            && select.limit_offset.is_none()
-            && expressions.all(|node| self.bound.functions.is_portable(node) && !has_call(node, is_random));
-
         // Columns with a domain are fetched although they are not used.
+        let fetches_unused = relation.uses.is_whole || self.shape.columns.iter().any(|column| column.domain);
+        if fetches_unused || !self.ignores_repeated_rows(&self.bound.queries[relation.query]) {
+            return None;
+        }
+
         let used: Vec<&Column> = relation.uses.columns.iter().map(|at| &self.shape.columns[*at]).collect();
-        let fetches_more = relation.uses.is_whole || self.shape.columns.iter().any(|column| column.domain);
-        let are_exact = used
-            .iter()
-            .all(|column| column.compares_exactly_with(column) && column.oid != Type::BPCHAR.oid());
         let names: Vec<&String> = used.iter().map(|column| &column.name).collect();
-        if !ignores_repeats || fetches_more || !are_exact || names.is_empty() || self.has_primary_key(&names)
-        {
+        let can_group = !used.is_empty() && used.iter().all(|column| has_identical_equals(column));
+        if !can_group || self.has_primary_key_among(&names) {
             return None;
         }
 
@@ -185,70 +252,31 @@ impl<'a> Table<'a> {
         Some(format!(" GROUP BY {}", list.join(", ")))
     }
 
-    /// The name of a column in the query that fetches the table.
-    fn name(&self, column: ColumnId) -> [String; 2] {
-        [self.alias.to_owned(), self.shape.columns[column.at].name.clone()]
+    /// A simple subquery of EXISTS or IN needs each row only once.
+    fn ignores_repeated_rows(&self, query: &Query<'_>) -> bool {
+        let Some(select) = query.select() else { return false };
+        let mut expressions = select.target_list.iter().chain(query.condition);
+
+        matches!(query.link, Some(SubLinkType::ExistsSublink | SubLinkType::AnySublink))
+            && query.from == [self.relation]
+            && is_row_by_row(self.bound, select)
+            && select.limit_count.is_none()
+            && select.limit_offset.is_none()
+            && expressions.all(|node| self.bound.functions.is_portable(node) && !has_call(node, is_random))
     }
 
-    /// The quoted [`Self::name`], if the column is one of this table.
-    fn quoted(&self, column: ColumnId) -> Option<String> {
-        (column.relation == self.relation)
-            .then(|| self.name(column).map(|it| escape_identifier(&it)).join("."))
-    }
-
-    /// Whether a portable expression depends only on one row of the table.
-    fn is_own(&self, node: &Node) -> bool {
-        match &node.node {
-            Some(NodeEnum::ColumnRef(_)) => {
-                let needs_first =
-                    |at: usize| self.bound.compares_oids && holds_objects(&self.shape.columns[at]);
-                self.bound.column(node).is_some_and(|it| it.relation == self.relation && !needs_first(it.at))
-            }
-            _ => {
-                !is_call(node, is_random)
-                    && !is_call(node, is_aggregate)
-                    && parts(node).into_iter().flatten().all(|part| self.is_own(part))
-            }
-        }
-    }
-
-    /// Derives `own = constant` from `own = other` and `other = constant`.
-    fn implied(&self, filter: &Node, known: &[&Node]) -> Option<String> {
-        let bound = self.bound;
-        let mut columns = sides(filter).filter_map(|(own, other)| bound.column(own).zip(bound.column(other)));
-        let (own, other) = columns.find(|(own, _)| own.relation == self.relation)?;
-        let mut equalities = known.iter().flat_map(|condition| sides(condition));
-        let (_, constant) = equalities
-            .find(|(column, value)| bound.column(column) == Some(other) && Key::of(value).is_some())?;
-        let (name, constant, column) = (self.quoted(own)?, sql(constant).ok()?, bound.definition(own)?);
-        // A literal in quotes might be too large for this column's type.
-        let is_widened = constant.starts_with('\'') && KeyType::of_oid(column.oid) == Some(KeyType::Integer);
-        let condition =
-            if is_widened { format!("{name} = ({constant})::int8") } else { format!("{name} = {constant}") };
-        column.compares_exactly_with(bound.definition(other)?).then_some(condition)
-    }
-
-    /// The first rows of a query on one table are among the first rows of each shard.
+    /// ORDER BY, LIMIT and FOR UPDATE. The first rows of a query on one table are among the first rows of each shard.
     fn first_rows(&self) -> Option<String> {
         let query = &self.bound.queries[self.bound.relations[self.relation].query];
         let select = query.select()?;
-        let is_simple = query.from == [self.relation]
-            && select.distinct_clause.is_empty()
-            && select.group_clause.is_empty()
-            && select.having_clause.is_none()
-            && select.limit_option() != LimitOption::WithTies
-            && select
-                .limit_count
-                .iter()
-                .chain(&select.limit_offset)
-                .all(|it| self.bound.functions.is_constant(it))
-            && select
-                .target_list
-                .iter()
-                .all(|it| self.bound.functions.is_portable_at_all(it) && !has_call(it, is_aggregate));
+        if query.from != [self.relation] || !self.limit_counts_table_rows(select) {
+            return None;
+        }
+
         let limit = first_rows(select).ok()?.map(|count| format!(" LIMIT {count}"));
-        let end: String = limit.into_iter().chain(select.locking_clause.iter().filter_map(locking)).collect();
-        if !is_simple || end.is_empty() {
+        let locks = select.locking_clause.iter().filter_map(locking_sql);
+        let end: String = limit.into_iter().chain(locks).collect();
+        if end.is_empty() {
             return None;
         }
 
@@ -259,9 +287,24 @@ impl<'a> Table<'a> {
         Some(if order.is_empty() { end } else { format!(" ORDER BY {}{end}", order.join(", ")) })
     }
 
+    /// Whether the result has one row for each row of the table, and its LIMIT and OFFSET are constants.
+    fn limit_counts_table_rows(&self, select: &SelectStmt) -> bool {
+        let functions = &self.bound.functions;
+        let mut counts = select.limit_count.iter().chain(&select.limit_offset);
+        let mut outputs = select.target_list.iter();
+
+        select.distinct_clause.is_empty()
+            && select.group_clause.is_empty()
+            && select.having_clause.is_none()
+            && select.limit_option() != LimitOption::WithTies
+            && counts.all(|count| functions.is_constant(count))
+            && outputs.all(|output| functions.is_portable_at_all(output) && !has_call(output, is_aggregate))
+    }
+
     fn sort_item(&self, node: &Node, term: &Term<'_>) -> Option<String> {
         let Some(NodeEnum::SortBy(sort)) = &node.node else { return None };
-        let name = self.quoted(term.column?)?;
+        let name = self.quoted_name(term.column?)?;
+
         let direction = match sort.sortby_dir() {
             SortByDir::SortbyUsing => return None,
             SortByDir::SortbyDesc => " DESC",
@@ -274,10 +317,43 @@ impl<'a> Table<'a> {
         };
         Some(format!("{name}{direction}{nulls}"))
     }
+
+    /// Whether a portable expression depends only on one row of the table.
+    fn needs_only_own_row(&self, node: &Node) -> bool {
+        if let Some(NodeEnum::ColumnRef(_)) = &node.node {
+            let needs_first_shard =
+                |column: ColumnId| self.bound.compares_oids && holds_objects(&self.shape.columns[column.at]);
+            let column = self.bound.column(node);
+            return column
+                .is_some_and(|column| column.relation == self.relation && !needs_first_shard(column));
+        }
+
+        !is_call(node, is_random)
+            && !is_call(node, is_aggregate)
+            && parts(node).into_iter().flatten().all(|part| self.needs_only_own_row(part))
+    }
+
+    fn has_primary_key_among(&self, columns: &[&String]) -> bool {
+        !self.shape.primary.is_empty() && self.shape.primary.iter().all(|name| columns.contains(&name))
+    }
+
+    /// The alias and the name of a column in the query that fetches the table.
+    fn name(&self, column: ColumnId) -> [String; 2] {
+        [self.alias.to_owned(), self.shape.columns[column.at].name.clone()]
+    }
+
+    /// `None` if the column belongs to another relation.
+    fn quoted_name(&self, column: ColumnId) -> Option<String> {
+        if column.relation != self.relation {
+            return None;
+        }
+        Some(self.name(column).map(|part| escape_identifier(&part)).join("."))
+    }
 }
 
-fn locking(clause: &Node) -> Option<String> {
+fn locking_sql(clause: &Node) -> Option<String> {
     let Some(NodeEnum::LockingClause(clause)) = &clause.node else { return None };
+
     let strength = match clause.strength() {
         LockClauseStrength::LcsForkeyshare => "KEY SHARE",
         LockClauseStrength::LcsForshare => "SHARE",
@@ -292,20 +368,7 @@ fn locking(clause: &Node) -> Option<String> {
     Some(format!(" FOR {strength}{wait}"))
 }
 
-/// Whether each row of the result is computed from one row of FROM.
-pub(super) fn is_plain(bound: &Bound<'_>, select: &SelectStmt) -> bool {
-    let mut values = select.target_list.iter().chain(&select.sort_clause);
-    select.group_clause.is_empty()
-        && select.having_clause.is_none()
-        && select.window_clause.is_empty()
-        && select.distinct_clause.iter().all(|it| it.node.is_none())
-        && values.all(|it| bound.functions.is_portable(it) && !has_call(it, is_aggregate))
-}
-
-pub(super) fn is_call(node: &Node, of: fn(&str) -> bool) -> bool {
-    matches!(&node.node, Some(NodeEnum::FuncCall(call)) if of(&function_name(call)))
-}
-
-fn has_call(node: &Node, of: fn(&str) -> bool) -> bool {
-    is_call(node, of) || parts(node).into_iter().flatten().any(|part| has_call(part, of))
+/// Like [`is_call`], also for the parts of the expression.
+fn has_call(node: &Node, test: fn(&str) -> bool) -> bool {
+    is_call(node, test) || parts(node).into_iter().flatten().any(|part| has_call(part, test))
 }

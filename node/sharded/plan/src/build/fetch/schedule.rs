@@ -1,24 +1,32 @@
 //! Chooses the order in which sources are read, so that small ones can restrict the others.
 //!
-//! The router has no statistics. It reads the first rows of each source that could restrict another one, the most promising
-//! first. A source that ends within these rows is small.
+//! The router has no statistics, so it finds the small sources by trying:
+//!
+//! 1. [`Schedule::next_attempt`] names a source that could restrict another one, the most promising first.
+//! 2. The router reads some of its rows. If the source ends within these rows, it is *small*, and the router calls
+//!    [`Schedule::end`]. From then on, the source restricts the others.
+//! 3. When no attempt is left, the router reads all other sources with [`Schedule::query`].
 
 use std::collections::BTreeSet;
 
 use super::source::{Guess, Source, union};
 
 /// The rows that are asked for in the first attempt, and in the second.
-const ATTEMPTS: [usize; 2] = [256, 10_000];
+const ROWS_PER_ATTEMPT: [usize; 2] = [256, 10_000];
+/// A driver with at most this many rows makes the sources that it restricts [`Guess::LookedUp`].
 const LOOKUP_ROWS_MAX: usize = 16;
 
 pub struct Schedule<'a> {
     sources: &'a [Source],
+    /// One for each source.
     states: Vec<State>,
+    /// The sources that have ended within an attempt.
     small: BTreeSet<usize>,
 }
 
 struct State {
     guess: Guess,
+    /// The attempts since the source's query last changed.
     attempts: usize,
     has_ended: bool,
     /// The small sources that restrict it.
@@ -36,9 +44,8 @@ enum Round {
 
 impl<'a> Schedule<'a> {
     pub fn new(sources: &'a [Source]) -> Self {
-        let state =
-            |it: &Source| State { guess: it.guess, attempts: 0, has_ended: false, drivers: BTreeSet::new() };
-        Self { sources, states: sources.iter().map(state).collect(), small: BTreeSet::new() }
+        let states = sources.iter().map(|source| State::new(source.guess, BTreeSet::new())).collect();
+        Self { sources, states, small: BTreeSet::new() }
     }
 
     /// Whether any source may restrict one that has to be fetched.
@@ -48,44 +55,39 @@ impl<'a> Schedule<'a> {
 
     /// The source to read now, and how many more of its rows.
     pub fn next_attempt(&mut self) -> Option<(usize, usize)> {
-        let turns =
+        let candidates =
             (0..self.sources.len()).filter_map(|at| Some((self.round(at)?, self.states[at].guess, at)));
-        let (round, guess, driver) = turns.min()?;
+        let (round, _, driver) = candidates.min()?;
+        let source =
+            (0..self.sources.len()).find(|at| self.goes_before(*at, driver, round)).unwrap_or(driver);
 
-        // Before a driver that is probably large, or is the statement's target: what it would restrict may be small without it.
-        let is_target = self.sources[driver].version.is_some();
-        let goes_first = |(state, source): (&State, &Source)| {
-            let may_be_small = state.attempts == 0
-                && (state.guess < Guess::Joined || (state.guess == Guess::Cut && guess > Guess::Cut));
-            let is_better = round > Round::Promising || (is_target && state.guess <= guess);
-            may_be_small && is_better && !source.is_in_place && source.drivers().contains(&driver)
-        };
-        let at = self.states.iter().zip(self.sources).position(goes_first).unwrap_or(driver);
-
-        self.states[at].attempts += 1;
-        Some((at, ATTEMPTS[self.states[at].attempts - 1]))
+        let state = &mut self.states[source];
+        let rows = ROWS_PER_ATTEMPT[state.attempts];
+        state.attempts += 1;
+        Some((source, rows))
     }
 
     /// Records that a source has ended. Returns the sources that it restricts: they must be read from their start again.
     pub fn end(&mut self, source: usize, rows: usize) -> Vec<usize> {
         self.states[source].has_ended = true;
         self.small.insert(source);
+
+        let new_guess = if rows <= LOOKUP_ROWS_MAX { Guess::LookedUp } else { Guess::Joined };
         let mut restricted = Vec::new();
-        for (at, state) in self.states.iter_mut().enumerate().filter(|(_, it)| !it.has_ended) {
-            let drivers =
-                self.sources[at].restrictions_by(&self.small).flat_map(|it| &it.drivers).copied().collect();
+        for (at, state) in self.states.iter_mut().enumerate().filter(|(_, state)| !state.has_ended) {
+            let usable = self.sources[at].restrictions_by(&self.small);
+            let drivers = usable.flat_map(|restriction| &restriction.drivers).copied().collect();
             if state.drivers != drivers {
-                let guess = if rows <= LOOKUP_ROWS_MAX { Guess::LookedUp } else { Guess::Joined };
-                *state = State { guess: state.guess.min(guess), attempts: 0, has_ended: false, drivers };
+                *state = State::new(state.guess.min(new_guess), drivers);
                 restricted.push(at);
             }
         }
         restricted
     }
 
-    /// Whether its rows restrict another source.
+    /// Whether the rows of this source restrict another one.
     pub fn is_driver(&self, source: usize) -> bool {
-        self.states.iter().any(|it| it.drivers.contains(&source))
+        self.states.iter().any(|state| state.drivers.contains(&source))
     }
 
     /// The sources whose parameters the query of this source reads.
@@ -106,7 +108,7 @@ impl<'a> Schedule<'a> {
     /// `None` if another attempt would be of no use.
     fn round(&self, source: usize) -> Option<Round> {
         let state = &self.states[source];
-        if state.has_ended || state.attempts == ATTEMPTS.len() || !self.is_useful(source) {
+        if state.has_ended || state.attempts == ROWS_PER_ATTEMPT.len() || !self.is_useful(source) {
             return None;
         }
 
@@ -119,21 +121,46 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Whether it can restrict a source that is still to be fetched, also through tables that are read in place.
+    /// Whether to try a source before the driver that would restrict it, because the source may be small without it. That pays
+    /// if the driver is probably large, or is the statement's target.
+    fn goes_before(&self, source: usize, driver: usize, driver_round: Round) -> bool {
+        let State { guess, attempts, .. } = self.states[source];
+        let driver_guess = self.states[driver].guess;
+        let is_target = self.sources[driver].version.is_some();
+
+        let may_be_small = guess < Guess::Joined || (guess == Guess::Cut && driver_guess > Guess::Cut);
+        let is_driver_costly = driver_round > Round::Promising || (is_target && guess <= driver_guess);
+
+        attempts == 0
+            && may_be_small
+            && is_driver_costly
+            && !self.sources[source].is_in_place
+            && self.sources[source].drivers().contains(&driver)
+    }
+
+    /// Whether this source can restrict one that is still to be fetched, also through tables that are read in place.
     fn is_useful(&self, source: usize) -> bool {
-        let mut open = vec![source];
+        let mut pending = vec![source];
         let mut seen = BTreeSet::from([source]);
 
-        while let Some(driver) = open.pop() {
-            for (at, it) in self.sources.iter().enumerate().filter(|(at, _)| !self.states[*at].has_ended) {
-                if it.restrictions.iter().any(|it| it.drivers.contains(&driver)) && seen.insert(at) {
-                    if !it.is_in_place {
+        while let Some(driver) = pending.pop() {
+            for (at, other) in self.sources.iter().enumerate().filter(|(at, _)| !self.states[*at].has_ended) {
+                let is_restricted =
+                    other.restrictions.iter().any(|restriction| restriction.drivers.contains(&driver));
+                if is_restricted && seen.insert(at) {
+                    if !other.is_in_place {
                         return true;
                     }
-                    open.push(at);
+                    pending.push(at);
                 }
             }
         }
         false
+    }
+}
+
+impl State {
+    fn new(guess: Guess, drivers: BTreeSet<usize>) -> Self {
+        Self { guess, attempts: 0, has_ended: false, drivers }
     }
 }

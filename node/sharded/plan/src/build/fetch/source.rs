@@ -6,19 +6,23 @@ use super::first_rows::Cut;
 use crate::build::transfer::{Carrier, weighted};
 
 /// The rows for one mention of a table, or for a subquery.
+///
+/// Its query is kept in parts, so that restrictions can be added later: `SELECT {values} {from} WHERE {conditions} {end}`.
 #[derive(Debug, Default)]
 pub struct Source {
     /// False if the first of the statement's shards has all rows.
     pub is_sharded: bool,
     pub carriers: Vec<Carrier>,
-    /// The statement reads the table itself. Its rows are fetched only to restrict other sources.
+    /// The statement reads the real table. Its rows are fetched only to restrict other sources.
     pub is_in_place: bool,
-    /// An item for each column of the table, NULL if it is not needed.
+    /// The select list. For a table, it has NULL in the place of each column that is not needed.
     pub(super) values: Vec<String>,
-    /// The query from FROM up to its WHERE, the conditions, and the text after them.
+    /// The text from FROM up to WHERE.
     pub(super) from: String,
     pub(super) conditions: Vec<String>,
+    /// The text after the conditions, such as ORDER BY and LIMIT.
     pub(super) end: String,
+    /// Further conditions. Each applies only after its drivers have been read.
     pub(super) restrictions: Vec<Restriction>,
     pub(super) guess: Guess,
     /// Set if only the table's first rows are fetched, which may be too few.
@@ -30,21 +34,25 @@ pub struct Source {
 /// A condition that reads the rows of other sources from their parameters.
 #[derive(Debug)]
 pub(super) struct Restriction {
+    /// The indexes of those sources. Empty if the condition needs only constants.
     pub(super) drivers: BTreeSet<usize>,
     pub(super) condition: String,
 }
 
-/// What the statement suggests about the number of a source's rows, the fewest first.
+/// What the statement suggests about the number of a source's rows, the fewest first. `schedule` tries sources in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Guess {
     /// It has a LIMIT, a single group, or a value for its primary key.
     Few,
-    /// A few rows of another source restrict it.
+    /// A few rows of a driver restrict it.
     LookedUp,
+    /// It has a value for one of its columns.
     Equality,
+    /// It has some other condition.
     Filtered,
+    /// Many rows of a driver restrict it.
     Joined,
-    /// It has few rows, but they are more likely to be enough after another source has restricted it.
+    /// Only its first rows are fetched. They are more likely to be enough after a driver has restricted it.
     Cut,
     #[default]
     WholeTable,
@@ -61,44 +69,49 @@ impl Source {
         self.select(&needed.cloned().collect::<Vec<_>>().join(", "))
     }
 
-    /// The sources whose rows can restrict it.
+    /// The sources whose rows can restrict this one.
     pub fn drivers(&self) -> BTreeSet<usize> {
-        self.restrictions.iter().flat_map(|it| &it.drivers).copied().collect()
+        self.restrictions.iter().flat_map(|restriction| &restriction.drivers).copied().collect()
     }
 
-    /// The restrictions that need only these sources.
+    /// The restrictions that need only these drivers.
     pub(super) fn restrictions_by<'a>(
         &'a self,
         drivers: &'a BTreeSet<usize>,
     ) -> impl Iterator<Item = &'a Restriction> {
-        self.restrictions.iter().filter(|it| it.drivers.is_subset(drivers))
+        self.restrictions.iter().filter(|restriction| restriction.drivers.is_subset(drivers))
     }
 
-    /// Each of its rows has the label, and one row of the source.
+    /// The query with the restrictions by these drivers. Each of its rows has the label, and one row of the source.
     pub(super) fn query(&self, label: usize, drivers: &BTreeSet<usize>) -> String {
-        format!("(SELECT {label}, {} {})", self.record(), self.rest(drivers))
+        format!("(SELECT {label}, {} {})", self.record(), self.clauses(drivers))
     }
 
-    /// An expression for one of its rows in the binary format.
+    /// An expression for one row in the binary format.
     pub(super) fn record(&self) -> String {
         format!("pg_catalog.record_send(ROW({}))", self.values.join(", "))
     }
 
-    /// A query with this select list, which no other source restricts.
+    /// The query with this select list, and without drivers.
     pub(super) fn select(&self, list: &str) -> String {
-        format!("SELECT {list} {}", self.rest(&BTreeSet::new()))
+        format!("SELECT {list} {}", self.clauses(&BTreeSet::new()))
     }
 
-    fn rest(&self, drivers: &BTreeSet<usize>) -> String {
-        let all = self.conditions.iter().chain(self.restrictions_by(drivers).map(|it| &it.condition));
-        match all.map(String::as_str).collect::<Vec<_>>().join(") AND (") {
-            none if none.is_empty() => format!("{}{}", self.from, self.end),
-            conditions => format!("{} WHERE ({conditions}){}", self.from, self.end),
+    /// The text after the select list.
+    fn clauses(&self, drivers: &BTreeSet<usize>) -> String {
+        let restrictions = self.restrictions_by(drivers).map(|restriction| &restriction.condition);
+        let conditions: Vec<&str> = self.conditions.iter().chain(restrictions).map(String::as_str).collect();
+        let condition = conditions.join(") AND (");
+
+        if condition.is_empty() {
+            format!("{}{}", self.from, self.end)
+        } else {
+            format!("{} WHERE ({condition}){}", self.from, self.end)
         }
     }
 }
 
-/// One query for several sources, so that their rows come from one snapshot.
+/// One query for several sources, so that their rows come from one snapshot. `None` if there are none.
 pub(super) fn union(queries: impl Iterator<Item = String>) -> Option<String> {
     let query = queries.collect::<Vec<_>>().join(" UNION ALL ");
     (!query.is_empty()).then(|| format!("SELECT {}", weighted(&query)))

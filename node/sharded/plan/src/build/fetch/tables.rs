@@ -1,16 +1,16 @@
-//! Makes a source of each table that the statement cannot read in place.
+//! Makes a source of each table that the statement cannot read in place, and makes the statement read that source.
 
 use std::collections::HashMap;
 
+use pg_query::NodeEnum;
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
-use super::grouping::keep_dependencies;
+use super::from_items::{Mention, listed_tables, written_path};
 use super::index::Index;
-use super::mentions::{listed_tables, written_path};
-use super::pushdown::{Findings, findings};
+use super::pushdown::{self, Pushdown};
 use super::source::Guess;
-use super::{Fetcher, Source};
+use super::{FetchPlanner, Source, grouping};
 use crate::bind::bound::{BoundTable, Relation, RelationId, Uses};
 use crate::build::transfer::Carrier;
 use crate::parse::effects::Effects;
@@ -21,155 +21,184 @@ use crate::schema::shape::Column;
 /// Where the statement gets the rows of a table from.
 enum Reading {
     Fetched,
-    /// It reads the table itself, or a subquery that the shards compute does.
+    /// The statement reads the real table, or a subquery that the shards compute does.
     InPlace,
-    /// It reads the table itself. Its rows may also be fetched, to restrict other sources.
+    /// The statement reads the real table. Its rows may also be fetched, to restrict other sources.
     InPlaceAsDriver,
 }
 
-/// One mention of a table.
-type Mention<'a> = (RelationId, BoundTable<'a>);
-
-impl<'a> Fetcher<'a> {
+impl<'a> FetchPlanner<'a> {
     pub(super) fn add_tables(&mut self) -> Result<(), SqlError> {
         let Self { schema, statement, bound, .. } = *self;
-        // A shard would run the code of an operator or a cast a second time.
-        let findings = if schema.implied(&statement.scan) == Effects::default() {
-            findings(bound, &bound.queries)
+        // If an operator or a cast runs code with effects, the shards must not run it a second time.
+        let pushdowns = if schema.implied(&statement.scan) == Effects::default() {
+            pushdown::find(bound, &bound.queries)
         } else {
             HashMap::new()
         };
 
         let tables = listed_tables(statement, bound)?;
-        if statement.scan.locks
-            && !matches!(tables[..], [(only, _)] if self.locks_while_fetching(only, findings.get(&only)))
-        {
+        if statement.scan.locks && !self.can_lock_while_fetching(&tables, &pushdowns) {
             return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
         }
 
-        let has_few_rows = |table| findings.get(&table).is_some_and(|found| found.guess == Guess::Few);
+        let has_few_rows = |table| pushdowns.get(&table).is_some_and(|pushdown| pushdown.guess == Guess::Few);
         self.cut = self.find_cut().filter(|cut| !has_few_rows(cut.table) && !bound.compares_oids);
 
         let mut fetched = Vec::new();
-        let mut in_place = Vec::new();
+        let mut drivers_in_place = Vec::new();
         for (relation, table) in tables {
-            match self.reading(relation, table, findings.get(&relation)) {
+            match self.choose_reading(relation, table, pushdowns.get(&relation)) {
                 Reading::Fetched => fetched.push((relation, table)),
-                Reading::InPlaceAsDriver => in_place.push((relation, table)),
+                Reading::InPlaceAsDriver => drivers_in_place.push((relation, table)),
                 Reading::InPlace => {}
             }
         }
 
-        self.add_fetched(&fetched, &findings)?;
-        for (relation, table) in in_place {
-            self.note_lineage(relation, table, self.fetch.sources.len());
-            let source = source(table, &bound.relations[relation].uses, findings.get(&relation));
+        self.add_fetched(&fetched, &pushdowns)?;
+        for (relation, table) in drivers_in_place {
+            self.record_lineage(relation, table, self.fetch.sources.len());
+            let source = table_source(table, &bound.relations[relation].uses, pushdowns.get(&relation));
             self.fetch.sources.push(Source { is_in_place: true, ..source });
         }
         Ok(())
     }
 
-    fn reading(&self, relation: RelationId, table: BoundTable<'_>, found: Option<&Findings>) -> Reading {
-        // A second reading could find other first rows.
-        let is_cut = found.is_some_and(|it| !it.first_rows.is_empty())
+    /// Records which source has the rows of a table, so that restrictions can find it.
+    pub(super) fn record_lineage(&mut self, relation: RelationId, table: BoundTable<'_>, source: usize) {
+        self.lineage.tables.insert(relation, source);
+        if let Some(shape) = table.shape {
+            let rows = shape.rows_in(self.first_parameter(source), self.stored(source));
+            self.lineage.rows.insert(source, format!("SELECT * FROM {rows}"));
+        }
+    }
+
+    /// The shards lock the rows that they return. Only a query on one table is certain to need exactly these rows.
+    fn can_lock_while_fetching(
+        &self,
+        tables: &[Mention<'_>],
+        pushdowns: &HashMap<RelationId, Pushdown>,
+    ) -> bool {
+        let [(table, _)] = tables[..] else { return false };
+        let NodeEnum::SelectStmt(select) = &self.statement.node else { return false };
+
+        !select.locking_clause.is_empty()
+            && self.bound.queries[0].from == [table]
+            && pushdowns.get(&table).is_some_and(|pushdown| !pushdown.first_rows.is_empty())
+    }
+
+    fn choose_reading(
+        &self,
+        relation: RelationId,
+        table: BoundTable<'_>,
+        pushdown: Option<&Pushdown>,
+    ) -> Reading {
+        // Such a table cannot be both read in place and fetched as a driver: the two could find different first rows.
+        let needs_only_first_rows = pushdown.is_some_and(|pushdown| !pushdown.first_rows.is_empty())
             || self.cut.as_ref().is_some_and(|cut| cut.table == relation);
-        let can_drive = !is_cut && table.shape.is_some_and(|it| it.is_plain);
+        let can_drive = !needs_only_first_rows && table.shape.is_some_and(|shape| shape.is_plain);
         let needs_real_table = self.bound.relations[relation].uses.physical.is_some();
+        let is_in_computed_subquery = self.editor.is_replaced(table.range.location);
 
         match table.location {
-            _ if self.mentions.is_replaced(table.range.location) => Reading::InPlace,
+            _ if is_in_computed_subquery => Reading::InPlace,
             Location::Sharded(_) => Reading::Fetched,
             Location::Catalog => Reading::InPlace,
             _ if self.site.temporary.contains(&table.range.relname) => Reading::InPlace,
+            // From here on, shard 0 has all rows of the table.
             _ if !self.site.sees_first_shard => Reading::Fetched,
             _ if can_drive && self.reads_drivers_in_place => Reading::InPlaceAsDriver,
-            _ if (can_drive || is_cut) && !needs_real_table => Reading::Fetched,
+            _ if (can_drive || needs_only_first_rows) && !needs_real_table => Reading::Fetched,
             _ => Reading::InPlace,
         }
     }
 
+    /// Adds the source of each table, and replaces the table in the statement's text.
     fn add_fetched(
         &mut self,
         tables: &[Mention<'a>],
-        findings: &HashMap<RelationId, Findings>,
+        pushdowns: &HashMap<RelationId, Pushdown>,
     ) -> Result<(), SqlError> {
         let Self { statement, bound, .. } = *self;
         let relations: Vec<RelationId> = tables.iter().map(|(relation, _)| *relation).collect();
-        let packed = keep_dependencies(bound, &statement.scan, &relations, &mut self.mentions)?;
+        let packed_columns = grouping::extend_groups(bound, &statement.scan, &relations, &mut self.editor)?;
 
-        let mut compared = HashMap::new();
+        let mut shared_sources = HashMap::new();
         for &(relation, table) in tables {
             let Relation { query, uses, .. } = &bound.relations[relation];
-            let found = findings.get(&relation);
-            let source = source(table, uses, found);
+            let pushdown = pushdowns.get(&relation);
+            let source = table_source(table, uses, pushdown);
 
-            // Equal expressions stay equal only if they read the same parameters.
+            // DISTINCT and GROUP BY can require two expressions to be equal. They stay so only if they read the same source.
             let next = self.fetch.sources.len();
-            let is_compared = bound.queries[*query].is_compared;
-            let at = if is_compared { *compared.entry(source.shown()).or_insert(next) } else { next };
+            let at = if bound.queries[*query].is_compared {
+                *shared_sources.entry(source.shown()).or_insert(next)
+            } else {
+                next
+            };
             if at == next {
                 self.fetch.sources.push(source);
             }
+            self.record_lineage(relation, table, at);
 
-            let mut item = self.item(relation, table, at, packed.get(&relation));
-            let first_rows = found.map_or("", |it| &it.first_rows);
+            let mut item = self.item_for_source(relation, table, at, packed_columns.get(&relation));
+            let first_rows = pushdown.map_or("", |pushdown| &pushdown.first_rows);
             if self.options.is_cautious && !first_rows.is_empty() && !uses.is_whole && !statement.scan.locks {
                 // Each shard has sent its first rows. The select list must see only the first of them all.
                 item = format!("(SELECT * FROM {item} AS {}{first_rows})", escape_identifier(table.alias()));
             }
-
-            self.note_lineage(relation, table, at);
             if let Some(cut) = self.cut.take_if(|cut| cut.table == relation) {
                 item = self.apply_cut(cut, at, &item);
             }
-            self.mentions.replace(table.range, uses, &item)?;
+
+            self.editor.replace_table(table.range, uses, &item)?;
         }
         Ok(())
     }
 
-    pub(super) fn note_lineage(&mut self, relation: RelationId, table: BoundTable<'_>, source: usize) {
-        let (parameter, stored) = self.place_of(source);
-        self.lineage.tables.insert(relation, source);
-        if let Some(shape) = table.shape {
-            self.lineage.rows.insert(source, format!("SELECT * FROM {}", shape.rows_in(parameter, stored)));
-        }
-    }
-
-    /// Only a query on one table is certain to need exactly the rows that are fetched.
-    fn locks_while_fetching(&self, table: RelationId, found: Option<&Findings>) -> bool {
-        matches!(&self.statement.node, pg_query::NodeEnum::SelectStmt(it) if !it.locking_clause.is_empty())
-            && self.bound.queries[0].from == [table]
-            && found.is_some_and(|found| !found.first_rows.is_empty())
-    }
-
-    /// The item of FROM that reads the table's rows from a source. `packed` names a column for the text of each row.
-    fn item(
+    /// The item of FROM that reads the table's rows from a source. `packed_column`: see `grouping`.
+    fn item_for_source(
         &self,
         relation: RelationId,
         table: BoundTable<'_>,
         source: usize,
-        packed: Option<&String>,
+        packed_column: Option<&String>,
     ) -> String {
-        let ((parameter, stored), uses) = (self.place_of(source), &self.bound.relations[relation].uses);
+        let parameter = self.first_parameter(source);
+        let stored = self.stored(source);
         let Some(shape) = table.shape else { return stored.table(&written_path(table.range), parameter) };
-        let by_key = Index::of(self.bound, relation).and_then(|index| index.table(shape, parameter, stored));
-        let rows = by_key.unwrap_or_else(|| stored.table(&shape.path, parameter));
-        // FOR UPDATE OF can name a subquery, but no function.
-        if uses.is_whole && !self.statement.scan.locks && packed.is_none() {
+
+        let indexed = Index::of(self.bound, relation).and_then(|index| index.item(shape, parameter, stored));
+        let rows = indexed.unwrap_or_else(|| stored.table(&shape.path, parameter));
+
+        // `rows` is a function call. FOR UPDATE OF cannot name that, but it can name a subquery.
+        let uses = &self.bound.relations[relation].uses;
+        if uses.is_whole && !self.statement.scan.locks && packed_column.is_none() {
             return rows;
         }
-        let needed =
-            shape.columns.iter().enumerate().filter(|(at, _)| uses.is_whole || uses.columns.contains(at));
-        let mut list: Vec<String> = needed.map(|(_, column)| escape_identifier(&column.name)).collect();
-        list.extend(packed.map(|name| format!("quartet.packed(ARRAY[ROW(quartet_rows.*)]) AS {name}")));
+
+        let mut list = Vec::new();
+        for (at, column) in shape.columns.iter().enumerate() {
+            if uses.is_whole || uses.columns.contains(&at) {
+                list.push(escape_identifier(&column.name));
+            }
+        }
+        if let Some(name) = packed_column {
+            list.push(format!("quartet.packed(ARRAY[ROW(quartet_rows.*)]) AS {name}"));
+        }
         format!("(SELECT {} FROM {})", list.join(", "), shape.named(&rows))
     }
 }
 
-pub(super) fn source(table: BoundTable<'_>, uses: &Uses, found: Option<&Findings>) -> Source {
-    let (alias, path) = (escape_identifier(table.alias()), written_path(table.range));
+/// The source for one mention of a table.
+pub(super) fn table_source(table: BoundTable<'_>, uses: &Uses, pushdown: Option<&Pushdown>) -> Source {
+    let alias = escape_identifier(table.alias());
+    let path = written_path(table.range);
+    let only = if table.range.inh { "" } else { "ONLY " };
+    let from = format!("FROM {only}{path} AS {alias}");
+
+    // A row keeps the table's type, so a column that is not needed becomes NULL. A domain may reject NULL.
     let value = |(at, column): (usize, &Column)| {
-        // A domain may reject NULL.
         if uses.columns.contains(&at) || column.domain {
             format!("{alias}.{}", escape_identifier(&column.name))
         } else {
@@ -180,19 +209,18 @@ pub(super) fn source(table: BoundTable<'_>, uses: &Uses, found: Option<&Findings
         Some(shape) if !uses.is_whole => shape.columns.iter().enumerate().map(value).collect(),
         _ => vec![format!("{alias}.*")],
     };
-    let from = format!("FROM {}{path} AS {alias}", if table.range.inh { "" } else { "ONLY " });
-    let (conditions, end, guess) = found
-        .map(|it| (it.conditions.clone(), [&it.groups[..], &it.first_rows].concat(), it.guess))
-        .unwrap_or_default();
-    let carriers = vec![Carrier::Rows(table.shape.map_or(path, |shape| shape.path.clone()))];
-    Source {
+
+    let mut source = Source {
         is_sharded: matches!(table.location, Location::Sharded(_)),
-        carriers,
+        carriers: vec![Carrier::Rows(table.shape.map_or(path, |shape| shape.path.clone()))],
         values,
         from,
-        conditions,
-        end,
-        guess,
         ..Source::default()
+    };
+    if let Some(pushdown) = pushdown {
+        source.conditions.clone_from(&pushdown.conditions);
+        source.end = format!("{}{}", pushdown.group_by, pushdown.first_rows);
+        source.guess = pushdown.guess;
     }
+    source
 }

@@ -1,16 +1,17 @@
 //! Lets the table that an UPDATE or DELETE changes, its *target*, restrict the other sources.
 //!
-//! The statement then gets only the partners of the rows that were read from the target, so it must see no others. A snapshot or a
-//! lock of the table ensures that. Without them, the router confines it to the *versions* that it has read: see `Target`.
+//! In `UPDATE orders o … FROM home h WHERE h.k = o.b AND o.k = 11`, the router reads the order first, and then fetches only its
+//! partners in `home`. So the statement must see no other rows of the target than those that were read. A snapshot or a lock of
+//! the table ensures that. Without them, the router confines the statement to the *versions* of rows that it has read: see [`Target`].
 
 use pg_query::protobuf::{BoolExpr, BoolExprType, ReturningClause};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
-use super::pushdown::target_findings;
 use super::source::{Guess, Source};
-use super::{Fetch, Fetcher, tables};
+use super::tables::table_source;
+use super::{Fetch, FetchPlanner, pushdown};
 use crate::build::merge::target;
 use crate::parse::expression::multi_shard_error;
 use crate::parse::node::conjuncts;
@@ -20,7 +21,7 @@ use crate::parse::statement::{Statement, read_one};
 /// The SQL that confines a change to some versions of its target's rows. A version is a text that is unique on its shard.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
-    /// Its position among the sources.
+    /// The target's index among the sources.
     pub at: usize,
     source: &'a Source,
     version: &'a str,
@@ -82,12 +83,13 @@ impl Target<'_> {
         statement_sql(change)
     }
 
+    /// The condition that a row's version is in the array `$parameter`.
     fn is_listed(self, parameter: usize) -> String {
         format!("{} OPERATOR(pg_catalog.=) ANY (${parameter})", self.version)
     }
 }
 
-impl Fetcher<'_> {
+impl FetchPlanner<'_> {
     /// Makes the target the last source, if the statement has a condition on it alone.
     pub(super) fn add_target(&mut self) {
         let Self { schema, statement, bound, .. } = *self;
@@ -101,33 +103,40 @@ impl Fetcher<'_> {
 
         // The subqueries of RETURNING need the partners of the new values.
         let query = &bound.queries[0];
-        let Some(relation) = query.target.filter(|_| query.first_returned == bound.queries.len()) else {
+        let has_subquery_in_returning = query.first_returned != bound.queries.len();
+        if has_subquery_in_returning {
             return;
-        };
-        let Some((table, found)) = bound.table(relation).zip(target_findings(bound, query)) else { return };
-        if found.conditions.is_empty() || !table.shape.is_some_and(|shape| shape.is_plain) {
+        }
+
+        let Some(relation) = query.target else { return };
+        let Some(table) = bound.table(relation) else { return };
+        let Some(pushdown) = pushdown::for_target(bound, query) else { return };
+        if pushdown.conditions.is_empty() || !table.shape.is_some_and(|shape| shape.is_plain) {
             return;
         }
 
         let alias = escape_identifier(table.alias());
-        self.note_lineage(relation, table, self.fetch.sources.len());
+        self.record_lineage(relation, table, self.fetch.sources.len());
         self.fetch.sources.push(Source {
             is_in_place: true,
             version: Some(format!("pg_catalog.concat_ws(' ', {alias}.ctid, {alias}.tableoid, {alias}.xmin)")),
-            ..tables::source(table, &bound.relations[relation].uses, Some(&found))
+            ..table_source(table, &bound.relations[relation].uses, Some(&pushdown))
         });
     }
 
     /// After the restrictions are known: removes the target unless it can spare rows of another source.
-    pub(super) fn keep_useful_target(&mut self) {
+    pub(super) fn remove_useless_target(&mut self) {
         let Some(at) = self.fetch.target().map(|target| target.at) else { return };
         let sources = &mut self.fetch.sources;
 
         // Its versions are read without the rows of other sources.
         sources[at].restrictions.retain(|restriction| restriction.drivers.is_empty());
+
+        // A source that has few rows anyway gains nothing.
         for source in sources.iter_mut().filter(|source| source.guess == Guess::Few) {
             source.restrictions.retain(|restriction| !restriction.drivers.contains(&at));
         }
+
         if !sources.iter().any(|source| source.drivers().contains(&at)) {
             sources.pop();
         }
