@@ -6,7 +6,7 @@
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 
-use super::rows::{NO_TABLE, Table, Writes};
+use super::rows::{AWAIT_COMMITTED, Table, Writes, is_no_table};
 use crate::schema::accounts::Account;
 use crate::server::sql::{SqlError, disconnect, within};
 use crate::unreplicated::{Unreplicated, WRITE_TIMEOUT};
@@ -16,8 +16,9 @@ const SESSION: &str = "SET NAMES utf8mb4, lock_wait_timeout = 5, max_statement_t
 
 #[derive(Debug, Default)]
 pub(super) struct Definition {
-    /// InnoDB stores the rows in the order of this key. A unique key without `NULL` can take its place.
+    /// InnoDB stores the rows in the order of the primary key. A unique key without `NULL` also counts as one.
     pub(super) has_primary_key: bool,
+    /// The names of the columns, and those of the indexes.
     pub(super) columns: Vec<String>,
     pub(super) keys: Vec<String>,
 }
@@ -29,7 +30,8 @@ impl Unreplicated {
         table: &Table,
         writes: Writes,
     ) -> Result<Option<Definition>, SqlError> {
-        // A member of an earlier release may be the one that applies the settings. No DDL can run once a statement has its place.
+        // The account is missing if a member of an earlier release applies the settings. Creating it is DDL, which cannot
+        // run once Galera has ordered the statement.
         if writes == Writes::Committed {
             Account::Reader.create(&self.sql).await?;
         }
@@ -39,7 +41,7 @@ impl Unreplicated {
         disconnect(reader).await;
 
         match found {
-            Err(error) if error.code().is_some_and(|code| NO_TABLE.contains(&code)) => Ok(None),
+            Err(error) if is_no_table(&error) => Ok(None),
             found => found.map(Some),
         }
     }
@@ -48,11 +50,12 @@ impl Unreplicated {
 async fn read(reader: &mut Conn, table: &Table, writes: Writes) -> Result<Definition, Error> {
     reader.query_drop(SESSION).await?;
     if writes == Writes::Committed {
-        reader.query_drop("SET wsrep_sync_wait = 15").await?;
+        reader.query_drop(format!("SET {AWAIT_COMMITTED}")).await?;
     }
 
     let columns: Vec<Row> = reader.query(format!("SHOW COLUMNS FROM {}", table.quoted())).await?;
     let keys: Vec<Row> = reader.query(format!("SHOW KEYS FROM {}", table.quoted())).await?;
+
     Ok(Definition {
         has_primary_key: texts(&columns, "Key")?.iter().any(|key| key == "PRI"),
         columns: texts(&columns, "Field")?,
@@ -60,6 +63,7 @@ async fn read(reader: &mut Conn, table: &Table, writes: Writes) -> Result<Defini
     })
 }
 
+/// The values of one column of a `SHOW`.
 fn texts(rows: &[Row], column: &str) -> Result<Vec<String>, Error> {
     let text = |row: &Row| {
         row.get_opt(column)

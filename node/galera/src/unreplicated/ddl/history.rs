@@ -9,12 +9,11 @@ use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 
 use super::Client;
-use super::rows::{NO_TABLE, Table};
+use super::rows::{AWAIT_COMMITTED, Table, is_no_table};
 use super::statement::Statement;
 use crate::error::chain;
 use crate::peers::requests::Failure;
 use crate::schema::accounts::Account;
-use crate::schema::tokens::Quoting;
 use crate::server::sql::{disconnect, within};
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 
@@ -23,6 +22,8 @@ pub(super) const PARTITIONS: &str = "With LIMIT or AUTO, members can keep this t
     First run ALTER TABLE ... PARTITION BY SYSTEM_TIME INTERVAL ... PARTITIONS n, without AUTO";
 const SESSION: &str = "SET NAMES utf8mb4, lock_wait_timeout = 5";
 const CLAUSE: &str = "\n PARTITION BY SYSTEM_TIME ";
+/// In the result of `SHOW CREATE TABLE`.
+const DEFINITION_COLUMN: usize = 1;
 
 impl Unreplicated {
     /// Whether a statement finds the same partitions on all members. `removes_rows`: they must also have the same rows.
@@ -32,6 +33,8 @@ impl Unreplicated {
         removes_rows: bool,
     ) -> Result<bool, Failure> {
         let own = self.history_partitions(table).await?;
+
+        // The first line says when the table switches partitions, such as `LIMIT 1000 AUTO`.
         let rotation = own.lines().next().unwrap_or_default();
         if removes_rows && rotation.starts_with("LIMIT") {
             return Ok(false);
@@ -42,7 +45,8 @@ impl Unreplicated {
 
         for peer in self.client.peers.now() {
             let address = peer.address.ok_or("a member has no address")?;
-            if self.client.post::<String>(address, PATH, table, READ_TIMEOUT).await?.as_ref() != Some(&own) {
+            let other = self.client.post::<String>(address, PATH, table, READ_TIMEOUT).await?;
+            if other.as_ref() != Some(&own) {
                 return Ok(false);
             }
         }
@@ -51,9 +55,7 @@ impl Unreplicated {
 
     /// Ends a `DELETE HISTORY` that must not run, and returns the message for its client.
     pub(super) async fn refuse_deletion(&self, client: Client, text: &[u8], table: &Table) -> Option<String> {
-        if !Statement::parse(text, Quoting { backslash_escapes: true, double_quotes_name: true })
-            .deletes_history()
-        {
+        if !Statement::parse_without_mode(text).deletes_history() {
             return None;
         }
 
@@ -63,17 +65,19 @@ impl Unreplicated {
             Ok(_) => return None,
             Err(error) => format!("Repeat this statement. It could not be checked: {}", chain(&*error)),
         };
-        // A restore could not apply it either.
+
+        // A member that is alone may run it, unless there are restore points: a restore could not apply it either.
         if self.options.restore_point_interval.is_none() && self.require_copies_if_alone().await {
             return None;
         }
+
         self.end_statement(client).await;
         Some(refusal)
     }
 
     /// The definition after `PARTITION BY SYSTEM_TIME`. Empty for other tables.
     pub(crate) async fn history_partitions(&self, table: &Table) -> Result<String, Failure> {
-        self.read_partitions(table, &format!("{SESSION}, wsrep_sync_wait = 15")).await
+        self.read_partitions(table, &format!("{SESSION}, {AWAIT_COMMITTED}")).await
     }
 
     async fn read_partitions(&self, table: &Table, session: &str) -> Result<String, Failure> {
@@ -83,12 +87,14 @@ impl Unreplicated {
             reader.query_first::<Row, _>(format!("SHOW CREATE TABLE {}", table.quoted())).await
         };
         let row = match within(WRITE_TIMEOUT, reading).await {
-            Err(error) if error.code().is_some_and(|code| NO_TABLE.contains(&code)) => None,
+            Err(error) if is_no_table(&error) => None,
             read => read?,
         };
         disconnect(reader).await;
 
-        let definition: Vec<u8> = row.and_then(|row| row.get(1)).unwrap_or_default();
-        Ok(String::from_utf8_lossy(&definition).rsplit_once(CLAUSE).map_or("", |(_, rest)| rest).to_owned())
+        let definition: Vec<u8> = row.and_then(|row| row.get(DEFINITION_COLUMN)).unwrap_or_default();
+        let definition = String::from_utf8_lossy(&definition);
+        let partitions = definition.rsplit_once(CLAUSE).map_or("", |(_, partitions)| partitions);
+        Ok(partitions.to_owned())
     }
 }

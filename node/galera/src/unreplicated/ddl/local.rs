@@ -12,7 +12,7 @@ use super::write_set::Query;
 use super::{Client, RETRY_AFTER};
 use crate::error::chain;
 use crate::peers::requests::Failure;
-use crate::schema::tokens::{Quoting, Token, tokens};
+use crate::schema::tokens::{Token, tokens};
 use crate::server::sql::SqlError;
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT, Warning};
 
@@ -26,21 +26,22 @@ const REPLACED: &str = "Another client has replaced the table";
 const DROP_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Unreplicated {
-    /// Ends an `ALTER` that must not run, and returns the message for its client. One of a temporary table may run.
+    /// Ends an `ALTER` that must not run, and returns the message for its client. An `ALTER` of a temporary table may run.
     pub(super) async fn refuse_local(
         &self,
         client: Client,
         text: &[u8],
         is_routine: bool,
     ) -> Option<&'static str> {
-        let statement = Statement::parse(text, Quoting { backslash_escapes: true, double_quotes_name: true });
+        let statement = Statement::parse_without_mode(text);
         if !is_routine && !statement.changes_tablespace() {
             return None;
         }
 
         // The routine keeps its definer, so `SQL SECURITY` could give an owner the privileges of that account.
         let changes_security = String::from_utf8_lossy(text).to_ascii_uppercase().contains("SECURITY");
-        if (client.names_definers || !changes_security) && self.require_copies_if_alone().await {
+        let may_gain_privileges = changes_security && !client.names_definers;
+        if !may_gain_privileges && self.require_copies_if_alone().await {
             return None;
         }
 
@@ -48,12 +49,16 @@ impl Unreplicated {
         Some(if is_routine { ROUTINE } else { TABLESPACE })
     }
 
+    /// The library cannot end a statement that has begun, so the manager does. Retries until that has worked.
     pub(super) async fn end_statement(&self, client: Client) {
         let kill = format!("KILL QUERY {}", client.id);
         let mut warning = Warning::default();
-        while !warning
-            .is_ok("end a statement", self.sql.execute(READ_TIMEOUT, &kill).await.map_err(Failure::from))
-        {
+
+        loop {
+            let killed = self.sql.execute(READ_TIMEOUT, &kill).await;
+            if warning.is_ok("end a statement", killed.map_err(Failure::from)) {
+                return;
+            }
             sleep(RETRY_AFTER).await;
         }
     }
@@ -63,13 +68,17 @@ impl Unreplicated {
     pub(super) async fn drop_everywhere(&self, table: &Table) -> bool {
         let start = Instant::now();
         let mut warning = Warning::default();
-        while !warning.is_ok("drop a table on the other members", self.drop_unless_replaced(table).await) {
+
+        loop {
+            let dropped = self.drop_unless_replaced(table).await;
+            if warning.is_ok("drop a table on the other members", dropped) {
+                return true;
+            }
             if start.elapsed() > DROP_TIMEOUT {
                 return false;
             }
             sleep(RETRY_AFTER).await;
         }
-        true
     }
 
     async fn drop_unless_replaced(&self, table: &Table) -> Result<(), Failure> {
@@ -86,21 +95,23 @@ impl Unreplicated {
         }
     }
 
-    /// Refuses that `DROP` when it is next, if another client has replaced the table on all members. After `CREATE TABLE IF
-    /// NOT EXISTS`, only this member has a new table, and the others still have the old one.
+    /// Refuses the manager's own `DROP` when it is about to begin, if another client has replaced the table on all members.
+    ///
+    /// It is not enough that the table exists here. After `CREATE TABLE IF NOT EXISTS`, only this member has a new table, and
+    /// the others still have the old one.
     pub(super) async fn check_drop(
         &self,
         id: StatementId,
         client: Client,
         query: &Query,
     ) -> Result<(), String> {
-        if !client.names_definers
-            || !query.text.starts_with(format!("DROP TABLE {UNLESS_REPLACED}").as_bytes())
-        {
+        let is_marked = query.text.starts_with(format!("DROP TABLE {UNLESS_REPLACED}").as_bytes());
+        if !is_marked || !client.names_definers {
             return Ok(());
         }
+
         let names: Vec<String> = tokens(&query.text, query.quoting).iter().filter_map(Token::name).collect();
-        let [.., database, _, name] = &names[..] else { return Ok(()) };
+        let [.., database, _dot, name] = &names[..] else { return Ok(()) };
         let table = Table { database: database.clone(), name: name.clone() };
 
         match self.exists_equally(&table, Writes::Before(id)).await {

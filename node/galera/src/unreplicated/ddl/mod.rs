@@ -1,31 +1,51 @@
-//! DDL has the same result on all members, or none.
+//! Makes sure that a DDL statement has the same result on all members, or on none.
 //!
-//! Galera sends the text of a statement, and each member runs it. The member with the client's session is the *origin*.
-//! At these points, the library asks its manager and waits for the answer:
+//! Galera sends only the text of a DDL statement, and each member runs it. The member with the client's session is the *origin*.
+//! The others lack that session, so they could compute other values, or succeed where the origin fails.
 //!
-//! | question | on | the manager |
+//! The *library* (`server/provider.c` and `server/audit.c`) runs inside of each member's MariaDB. At fixed points, it asks that
+//! member's *manager*, this program, a [`Question`], and waits for the answer. This folder has the answers.
+//!
+//! # The path of a statement
+//!
+//! | step | question | asked on | the manager |
+//! |---|---|---|---|
+//! | 1 | `Propose` | the origin, before it sends the statement | refuses it, or adds the session's clock and settings: [`proposal`] |
+//! | 2 | `Begin` | the origin, when Galera has ordered it and all earlier writes are applied | repeats the checks that other clients can outdate: [`proposal`] |
+//! | 3 | `Apply` | each other member, before it runs the statement | waits a moment for the origin. If the statement has failed there without an effect, this member skips it: [`outcome`] |
+//! | 4 | `Confirm` | the origin, after a success | waits until a majority has applied it: [`super::majority`] |
+//! | 4 | `Failed` | any member, after a failure and before Galera's vote | records whether it can have had an effect: [`outcome`] |
+//!
+//! # Other questions
+//!
+//! These are about statements that Galera does not send as DDL. Each is asked on the member that has the session.
+//!
+//! | question | asked | the manager |
 //! |---|---|---|
-//! | `Propose` | the origin, before it sends | adds what the others need from the session, or refuses: [`proposal`] |
-//! | `Begin` | the origin, when the statement is next | repeats the checks that other clients can outdate: [`proposal`] |
-//! | `Apply` | the others, before they run it | waits a moment for the origin, whose failure they adopt: [`outcome`] |
-//! | `Failed` | any member, before it votes | records whether the statement can have had an effect: [`outcome`] |
-//! | `Confirm` | the origin, after a success | waits for a majority: [`super::majority`] |
-//! | `Set` | a session's member, after `SET` | remembers the values for the session's DDL: [`settings`] |
-//! | `Local` | the origin, before an `ALTER` that is not sent | refuses it: [`local`] |
-//! | `Dropped` | the origin, after a failure has cost a table | drops it on the others: [`local`] |
-//! | `Encloses` | a session's member, before `SET STATEMENT` | says whether it can run DDL inside: [`settings`] |
-//! | `History` | the origin, before `DELETE HISTORY` | refuses it if the others cannot apply it: [`history`] |
-//! | `Follow` | any member, before a consumer reads its log | skips earlier DDL that only this member has logged: [`super::consumers`] |
+//! | `Set` | after `SET` | remembers the values for the session's later DDL: [`settings`] |
+//! | `Encloses` | before `SET STATEMENT` | says whether other DDL can run inside of it: [`settings`] |
+//! | `Local` | before an `ALTER` that MariaDB does not replicate | refuses it: [`local`] |
+//! | `Dropped` | after a failed `CREATE OR REPLACE TABLE … SELECT` has dropped the old table | drops it on the others too: [`local`] |
+//! | `History` | before `DELETE HISTORY` | refuses it if the others cannot apply it: [`history`] |
+//! | `Follow` | before a consumer reads the binary log | skips earlier DDL that only this member has logged: [`super::consumers`] |
 //!
-//! Each question has its own connection. It consists of a byte for its kind, a byte for the number of its parts, Galera's
-//! position, and the parts. Each part and the answer follow their length. Numbers have 8 bytes, the lowest first.
+//! A member that is alone in its group allows most statements that it would otherwise refuse. It records that the other members
+//! need a full copy of its data when they join.
+//!
+//! # The other modules
+//!
+//! [`question`] has the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the statement's events
+//! with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`]. [`time_zone`] finds the
+//! session's time zone.
 
+mod checks;
 mod definition;
-mod harm;
 pub(super) mod history;
+mod imported;
 mod local;
 pub(crate) mod outcome;
 pub(crate) mod proposal;
+mod question;
 pub(super) mod rows;
 pub(crate) mod settings;
 mod statement;
@@ -36,211 +56,124 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use uuid::Uuid;
 
 use super::Unreplicated;
 use crate::error::chain;
 use crate::server::config::SOCKET;
-use outcome::StatementId;
-use proposal::Proposal;
-use rows::Table;
+pub(crate) use question::{Client, Question, write_answer};
+use question::{acknowledge_if, encode_encloses, encode_refusal};
 use settings::Sessions;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// In the place of a seqno, for a statement that Galera has not ordered yet.
+const NOT_SENT: u64 = 0;
 
-pub(crate) enum Question {
-    Propose(Proposal),
-    Apply(StatementId),
-    Failed { id: StatementId, history: Uuid, events: Vec<u8>, error: Vec<u8> },
-    Confirm(StatementId),
-    Begin { id: StatementId, client: Client, events: Vec<u8> },
-    Set { client: Client, text: Vec<u8> },
-    Local { client: Client, text: Vec<u8>, is_routine: bool },
-    Dropped(Table),
-    Encloses { text: Vec<u8> },
-    History { client: Client, text: Vec<u8>, table: Table },
-    Follow { position: String },
-}
-
-/// The session that a question is about.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Client {
-    pub(crate) id: u64,
-    /// It has asked [`Question::Set`] since its last reset.
-    has_settings: bool,
-    /// Its current command has got "yes" to [`Question::Encloses`].
-    is_enclosed: bool,
-    /// It may create code for any account, so it is as powerful as the superuser.
-    names_definers: bool,
-}
-
-impl Client {
-    fn parse(part: &[u8]) -> io::Result<Self> {
-        let Some((id, &[has_settings, is_enclosed, names_definers])) = part.split_first_chunk() else {
-            return Err(io::ErrorKind::InvalidData.into());
-        };
-        Ok(Self {
-            id: u64::from_le_bytes(*id),
-            has_settings: has_settings != 0,
-            is_enclosed: is_enclosed != 0,
-            names_definers: names_definers != 0,
-        })
-    }
-}
-
-impl Question {
-    pub(crate) async fn read(stream: &mut UnixStream) -> io::Result<Self> {
-        let kind = stream.read_u8().await?;
-        let count = stream.read_u8().await?;
-        let history = Uuid::from_u128(stream.read_u128().await?);
-        let seqno = stream.read_u64_le().await?;
-        let id = StatementId { seqno, origin: Uuid::from_u128(stream.read_u128().await?) };
-
-        let mut parts = Vec::new();
-        for _ in 0..count {
-            let length = stream.read_u64_le().await?;
-            let mut part = Vec::new();
-            if (&mut *stream).take(length).read_to_end(&mut part).await? as u64 != length {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            parts.push(part);
-        }
-
-        match (kind, parts.as_slice()) {
-            (0, [client, events, text, start, times]) => {
-                Ok(Self::Propose(Proposal::new(Client::parse(client)?, events, text, start, times)))
-            }
-            (1, []) => Ok(Self::Apply(id)),
-            (2, [events, error]) => {
-                Ok(Self::Failed { id, history, events: events.clone(), error: error.clone() })
-            }
-            (3, []) => Ok(Self::Confirm(id)),
-            (4, [client, events]) => {
-                Ok(Self::Begin { id, client: Client::parse(client)?, events: events.clone() })
-            }
-            (5, [client, text]) => Ok(Self::Set { client: Client::parse(client)?, text: text.clone() }),
-            (6, [client, text, kind]) => Ok(Self::Local {
-                client: Client::parse(client)?,
-                text: text.clone(),
-                is_routine: kind.first() == Some(&1),
-            }),
-            (7, [database, name]) => Ok(Self::Dropped(parse_table(database, name)?)),
-            (8, [text]) => Ok(Self::Encloses { text: text.clone() }),
-            (9, [client, text, database, name]) => Ok(Self::History {
-                client: Client::parse(client)?,
-                text: text.clone(),
-                table: parse_table(database, name)?,
-            }),
-            (10, [position]) => Ok(Self::Follow { position: String::from_utf8_lossy(position).into() }),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
-    }
-}
-
-fn parse_table(database: &[u8], name: &[u8]) -> io::Result<Table> {
-    let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(io::Error::other);
-    Ok(Table { database: text(database)?, name: text(name)? })
-}
-
-pub(crate) async fn write_answer(stream: &mut UnixStream, answer: &[u8]) -> io::Result<()> {
-    stream.write_u64_le(answer.len() as u64).await?;
-    stream.write_all(answer).await
-}
-
-/// The answer to a question that can refuse its statement: nothing, or the error message for the client.
-pub(crate) fn encode_refusal(refusal: Option<&str>) -> Vec<u8> {
-    refusal.map(|message| format!("{message}\0").into_bytes()).unwrap_or_default()
-}
-
+/// Opens the socket on which the library asks its questions. `run` is the folder of the server's own socket.
 pub(crate) fn listen(run: &Path) -> io::Result<UnixListener> {
     let path = run.join(format!("{SOCKET}.ask"));
     fs::create_dir_all(run)?;
     if path.try_exists()? {
         fs::remove_file(&path)?;
     }
+
     UnixListener::bind(path)
 }
 
 impl Unreplicated {
+    /// Answers each question in a task of its own. Never ends.
     pub(super) async fn answer_library(&self, listener: UnixListener) {
-        let mut answers = JoinSet::new();
+        let mut tasks = JoinSet::new();
         let sessions = Sessions::default();
+
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    drop(answers.spawn(self.clone().answer_connection(stream, sessions.clone())));
+                    tasks.spawn(self.clone().answer_connection(stream, sessions.clone()));
                 }
                 Err(_) => sleep(RETRY_AFTER).await,
             }
-            while answers.try_join_next().is_some() {}
+
+            // Frees the tasks that have ended.
+            while tasks.try_join_next().is_some() {}
         }
     }
 
     async fn answer_connection(self, mut stream: UnixStream, sessions: Sessions) -> io::Result<()> {
         let question = Question::read(&mut stream).await?;
+
+        // The library closes the connection if it stops waiting, for example after `KILL`.
         let answer = tokio::select! {
             answer = self.answer_question(question, &sessions) => answer,
             _closed = stream.read_u8() => None,
         };
+
         match answer {
             Some(answer) => write_answer(&mut stream, &answer).await,
             None => Ok(()),
         }
     }
 
-    /// None closes the connection, which means "no".
+    /// `None` closes the connection without an answer.
     async fn answer_question(&self, question: Question, sessions: &Sessions) -> Option<Vec<u8>> {
         match question {
             Question::Propose(proposal) => {
-                self.has_majority(0).await.then_some(())?;
-                Some(proposal::encode(self.review(&proposal, &sessions.settings(proposal.client)).await))
+                if !self.has_majority(NOT_SENT).await {
+                    return None;
+                }
+                let settings = sessions.settings(proposal.client);
+                Some(proposal::encode(self.review(&proposal, &settings).await))
             }
             Question::Begin { id, client, events } => {
                 let checked = self.begin(id, client, &events, &sessions.settings(client)).await;
                 Some(encode_refusal(checked.err().as_deref()))
             }
+            // An empty answer lets this member run the statement.
+            Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
+            Question::Confirm(id) => {
+                self.outcomes.record_end(id, None);
+                acknowledge_if(self.has_majority(id.seqno).await)
+            }
+            Question::Failed { id, history, events, error } => {
+                let is_recorded = self.record_failure(id, history, &events, error).await;
+                self.await_stable_group().await;
+                acknowledge_if(is_recorded)
+            }
+
             Question::Set { client, text } => {
-                if sessions.note_set(client, &text)
-                    && let Err(error) = sessions.forget_ended(&self.sql).await
-                {
-                    tracing::warn!(error = chain(&error), "cannot list the sessions");
-                }
+                self.record_set(sessions, client, &text).await;
                 Some(Vec::new())
             }
+            Question::Encloses { text } => Some(encode_encloses(settings::encloses(&text))),
             Question::Local { client, text, is_routine } => {
                 Some(encode_refusal(self.refuse_local(client, &text, is_routine).await))
             }
-            Question::Dropped(table) => self.drop_everywhere(&table).await.then(Vec::new),
-            Question::Encloses { text } => Some(if settings::encloses(&text) { vec![1] } else { Vec::new() }),
+            Question::Dropped(table) => acknowledge_if(self.drop_everywhere(&table).await),
             Question::History { client, text, table } => {
                 Some(encode_refusal(self.refuse_deletion(client, &text, &table).await.as_deref()))
             }
-            Question::Follow { position } => match self.place_consumer(&position).await {
-                Ok(Some(placed)) => {
-                    Some(format!("SET @slave_connect_state = _binary'{placed}'").into_bytes())
-                }
-                Ok(None) => Some(Vec::new()),
-                Err(error) => {
-                    tracing::warn!(
-                        error = chain(&*error),
-                        "cannot find a consumer's place in the binary log"
-                    );
-                    None
-                }
-            },
-            Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
-            Question::Failed { id, history, events, error } => {
-                let is_recorded = self.note_failure(id, history, &events, error).await;
-                self.await_stable_group().await;
-                is_recorded.then(Vec::new)
-            }
-            Question::Confirm(id) => {
-                self.outcomes.note(id, None);
-                self.has_majority(id.seqno).await.then(Vec::new)
+            Question::Follow { position } => self.answer_follow(&position).await,
+        }
+    }
+
+    async fn record_set(&self, sessions: &Sessions, client: Client, text: &[u8]) {
+        let is_cleanup_due = sessions.note_set(client, text);
+        if is_cleanup_due && let Err(error) = sessions.forget_ended(&self.sql).await {
+            tracing::warn!(error = chain(&error), "cannot list the sessions");
+        }
+    }
+
+    /// The statement that moves the consumer to its place in this member's binary log. Empty if it need not move.
+    async fn answer_follow(&self, position: &str) -> Option<Vec<u8>> {
+        match self.place_consumer(position).await {
+            Ok(Some(placed)) => Some(format!("SET @slave_connect_state = _binary'{placed}'").into_bytes()),
+            Ok(None) => Some(Vec::new()),
+            Err(error) => {
+                tracing::warn!(error = chain(&*error), "cannot find a consumer's place in the binary log");
+                None
             }
         }
     }

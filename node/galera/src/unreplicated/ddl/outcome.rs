@@ -1,9 +1,16 @@
 //! A statement that fails in its session must fail on all members.
 //!
-//! It can fail for reasons that the others do not share, such as `LOCK TABLES` or `max_statement_time`. So they give the
-//! origin a head start. If it fails without an effect, they skip the statement and vote with its error. If it takes
-//! longer, they run the statement beside it, and a member with another result than the majority gets a full copy.
-//! For a statement with a time limit, they wait until it has ended.
+//! It can fail for reasons that the other members do not share, such as `LOCK TABLES` or `max_statement_time`. So before they
+//! run it, they ask the origin for its outcome. The origin delays its answer until the statement ends, or for a *head start*:
+//!
+//! | on the origin, the statement | the other members |
+//! |---|---|
+//! | has failed without an effect | skip it, and vote with the origin's error |
+//! | has succeeded, or has failed and may have had an effect | run it |
+//! | is still being checked, or still runs and has a time limit | ask again |
+//! | still runs, without a time limit | run it at the same time |
+//!
+//! If the results differ, Galera's vote decides. A member with another result than the majority gets a full copy.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,14 +30,25 @@ use crate::server::sql::{SqlError, disconnect, within};
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, votes};
 
 pub(crate) const PATH: &str = "/outcome";
-/// A long statement holds up all writes by this much more.
+/// How long the other members wait for the origin. A long statement blocks all writes for this much longer.
 const HEAD_START: Duration = Duration::from_secs(5);
 /// How many errors the origin keeps for members that lag behind.
 const ERRORS_MAX: usize = 1024;
-/// Errors with which any statement ends before it changes something: access is denied, or the session has locked tables
-/// or is read-only.
-const BEFORE_ANY_EFFECT: [u16; 10] = [1044, 1142, 1227, 1370, 1698, 1099, 1100, 1192, 1223, 1792];
+/// Errors with which any statement ends before it changes something.
+const BEFORE_ANY_EFFECT: [u16; 10] = [
+    1044, // ER_DBACCESS_DENIED_ERROR
+    1142, // ER_TABLEACCESS_DENIED_ERROR
+    1227, // ER_SPECIFIC_ACCESS_DENIED_ERROR
+    1370, // ER_PROCACCESS_DENIED_ERROR
+    1698, // ER_ACCESS_DENIED_NO_PASSWORD_ERROR
+    1099, // ER_TABLE_NOT_LOCKED_FOR_WRITE
+    1100, // ER_TABLE_NOT_LOCKED
+    1192, // ER_LOCK_OR_ACTIVE_TRANSACTION
+    1223, // ER_CANT_UPDATE_WITH_READLOCK
+    1792, // ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION
+];
 
+/// Names a statement that Galera has ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StatementId {
     /// The node UUID of the origin's server.
@@ -41,6 +59,7 @@ pub(crate) struct StatementId {
 /// What a member tells another one about a statement.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Outcome {
+    /// This member is not its origin.
     NotMine,
     /// It has succeeded, may have had an effect, or is still running.
     Run,
@@ -50,63 +69,73 @@ pub(crate) enum Outcome {
     Skip(Vec<u8>),
 }
 
-/// The outcomes of this member's own statements.
+/// How far this member is with DDL. Requests of other members wait for changes of it.
 #[derive(Clone, Default)]
-pub(crate) struct Outcomes(watch::Sender<Ended>);
+pub(crate) struct Outcomes(watch::Sender<Progress>);
 
 #[derive(Default)]
-struct Ended {
-    last: Option<StatementId>,
-    /// The statement whose end the others wait for.
-    extended: Option<StatementId>,
-    /// The last statement, of any member, before which this one has applied all writes.
+struct Progress {
+    /// The latest statement, of any origin, before which this member has applied all writes.
     next: Option<StatementId>,
+    /// This member's own statement for whose end the others must wait, also after its head start.
+    awaited: Option<StatementId>,
+    /// The latest of this member's own statements that has ended.
+    last_ended: Option<StatementId>,
+    /// This member's own statements that have failed without an effect, each with its error. The oldest comes first.
     without_effect: VecDeque<(StatementId, Vec<u8>)>,
 }
 
-impl Ended {
-    fn has(&self, id: StatementId) -> bool {
-        self.last.is_some_and(|last| last.origin == id.origin && last.seqno >= id.seqno)
+impl Progress {
+    fn has_ended(&self, id: StatementId) -> bool {
+        self.last_ended.is_some_and(|last| last.origin == id.origin && last.seqno >= id.seqno)
     }
 }
 
 impl Outcomes {
-    /// `error`: the statement has failed without an effect.
-    pub(super) fn note(&self, id: StatementId, error: Option<Vec<u8>>) {
-        self.0.send_modify(|ended| {
-            if !ended.has(id) {
-                ended.last = Some(id);
+    pub(super) fn record_next(&self, id: StatementId) {
+        self.0.send_modify(|progress| progress.next = Some(id));
+    }
+
+    pub(super) fn set_awaited(&self, id: Option<StatementId>) {
+        self.0.send_modify(|progress| progress.awaited = id);
+    }
+
+    /// `error` is set only if the statement has failed without an effect.
+    pub(super) fn record_end(&self, id: StatementId, error: Option<Vec<u8>>) {
+        self.0.send_modify(|progress| {
+            if !progress.has_ended(id) {
+                progress.last_ended = Some(id);
             }
-            ended.without_effect.extend(error.map(|error| (id, error)));
-            if ended.without_effect.len() > ERRORS_MAX {
-                ended.without_effect.pop_front();
+
+            if let Some(error) = error {
+                progress.without_effect.push_back((id, error));
+            }
+            if progress.without_effect.len() > ERRORS_MAX {
+                progress.without_effect.pop_front();
             }
         });
     }
 
-    pub(super) fn extend_head_start(&self, id: Option<StatementId>) {
-        self.0.send_modify(|ended| ended.extended = id);
+    /// Waits until this member has applied all writes before the statement.
+    pub(super) async fn wait_until_next(&self, id: StatementId) {
+        let _ = self.0.subscribe().wait_for(|progress| progress.next == Some(id)).await;
     }
 
-    pub(super) fn note_next(&self, id: StatementId) {
-        self.0.send_modify(|ended| ended.next = Some(id));
-    }
-
-    pub(super) async fn reaches(&self, id: StatementId) {
-        let _ = self.0.subscribe().wait_for(|ended| ended.next == Some(id)).await;
-    }
-
-    /// None if the statement still runs after its head start.
+    /// `None` if the statement still runs after its head start, and the others need not wait for it.
     async fn wait_for(&self, id: StatementId) -> Option<Outcome> {
-        let mut ended = self.0.subscribe();
-        let _ = timeout(HEAD_START, ended.wait_for(|ended| ended.has(id))).await;
+        let mut changes = self.0.subscribe();
+        let _ = timeout(HEAD_START, changes.wait_for(|progress| progress.has_ended(id))).await;
 
-        let ended = self.0.borrow();
-        if ended.next == Some(id) && !ended.has(id) {
-            return (ended.extended == Some(id)).then_some(Outcome::AskAgain);
+        let progress = self.0.borrow();
+        let is_running = progress.next == Some(id) && !progress.has_ended(id);
+        if is_running {
+            return (progress.awaited == Some(id)).then_some(Outcome::AskAgain);
         }
-        let failed = ended.without_effect.iter().find(|(failed, _)| *failed == id);
-        Some(failed.map_or(Outcome::Run, |(_, error)| Outcome::Skip(error.clone())))
+
+        match progress.without_effect.iter().find(|(failed, _)| *failed == id) {
+            Some((_, error)) => Some(Outcome::Skip(error.clone())),
+            None => Some(Outcome::Run),
+        }
     }
 }
 
@@ -116,6 +145,7 @@ impl Unreplicated {
         if !self.is_origin(id) {
             return Outcome::NotMine;
         }
+
         match self.outcomes.wait_for(id).await {
             Some(outcome) => outcome,
             None if self.has_time_limit().await.unwrap_or(false) => Outcome::AskAgain,
@@ -134,7 +164,8 @@ impl Unreplicated {
 
     /// The error with which this member must skip the statement. An origin of an earlier release names none.
     pub(super) async fn error_of_origin(&self, id: StatementId) -> Option<Vec<u8>> {
-        self.outcomes.note_next(id);
+        self.outcomes.record_next(id);
+
         loop {
             match self.ask_origin(id).await? {
                 Outcome::AskAgain => {}
@@ -144,8 +175,10 @@ impl Unreplicated {
         }
     }
 
+    /// Asks all other members, because a statement does not name its origin's address. Only the origin has an outcome.
     async fn ask_origin(&self, id: StatementId) -> Option<Outcome> {
         let group = self.published.borrow().status.clone()?;
+
         // As tasks, the slower requests finish too, and their connections can be used again.
         let ask = |address| {
             let client = self.client.clone();
@@ -165,8 +198,9 @@ impl Unreplicated {
         None
     }
 
-    /// Returns whether the failure is recorded.
-    pub(super) async fn note_failure(
+    /// Answers [`super::Question::Failed`]. If the statement may have had an effect, members that have missed it need a full
+    /// copy: see [`votes`]. Returns false if that could not be recorded.
+    pub(super) async fn record_failure(
         &self,
         id: StatementId,
         history: Uuid,
@@ -175,8 +209,9 @@ impl Unreplicated {
     ) -> bool {
         let is_without_effect = is_without_effect(events, &error);
         if self.is_origin(id) {
-            self.outcomes.note(id, is_without_effect.then_some(error));
+            self.outcomes.record_end(id, is_without_effect.then_some(error));
         }
+
         is_without_effect || self.require_copies(Position { cluster: history, seqno: id.seqno }).await
     }
 
@@ -187,10 +222,12 @@ impl Unreplicated {
 
 fn is_without_effect(events: &[u8], error: &[u8]) -> bool {
     let codes = votes::error_codes(&String::from_utf8_lossy(error));
-    let is_early = !codes.is_empty() && codes.iter().all(|code| BEFORE_ANY_EFFECT.contains(code));
-    let is_atomic = |write_set: WriteSet| {
-        let query = write_set.statement;
-        Statement::parse(&query.text, query.quoting).is_atomic()
-    };
-    is_early || WriteSet::parse(events).is_some_and(is_atomic)
+    let has_failed_early = !codes.is_empty() && codes.iter().all(|code| BEFORE_ANY_EFFECT.contains(code));
+    if has_failed_early {
+        return true;
+    }
+
+    let Some(write_set) = WriteSet::parse(events) else { return false };
+    let query = write_set.statement;
+    Statement::parse(&query.text, query.quoting).is_atomic()
 }

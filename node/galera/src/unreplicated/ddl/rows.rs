@@ -1,10 +1,11 @@
-//! Looks at the rows of a table that a statement is about to fill.
+//! Counts the rows of a statement's table, and compares them with those of the other members.
 //!
 //! It reads only with `HANDLER`, which returns rows in their stored order. Unlike `SELECT` and `information_schema`, it
 //! does not open views, which could run a user's code with the manager's privileges.
 //!
 //! After `LOCK TABLES … WRITE`, no other session of this member can read the rows, and the statement's own session may
-//! have that lock. It has no effect on the other members, so they can count the rows. They cannot know their order here.
+//! have that lock. The lock has no effect on the other members, so one of them counts the rows instead. Their order on this
+//! member cannot be checked then.
 
 use std::net::IpAddr;
 
@@ -25,9 +26,15 @@ use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 
 pub(crate) const PATH: &str = "/order";
 const SESSION: &str = "SET lock_wait_timeout = 5, max_statement_time = 0, NAMES utf8mb4";
+/// With this setting, every kind of statement first waits until this member has applied all that any member has committed.
+pub(super) const AWAIT_COMMITTED: &str = "wsrep_sync_wait = 15";
+const ALL_ROWS: i64 = i64::MAX;
+
+// Errors of the server.
+const UNKNOWN_DATABASE: u16 = 1049;
+const UNKNOWN_TABLE: u16 = 1146;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// There is no such database or table, or it is a view. Then the statement has no rows to fill.
-pub(super) const NO_TABLE: [u16; 3] = [1049, 1146, 1347];
+const NOT_A_TABLE: u16 = 1347;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Table {
@@ -41,14 +48,14 @@ impl Table {
     }
 }
 
-/// The first rows of a table.
+/// A summary of the rows that were read from a table.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rows {
     count: u64,
     has_key: bool,
-    /// A hash that depends on their order.
+    /// A hash of the rows that depends on their order.
     digest: String,
-    /// A hash of the columns and the rows, in any order.
+    /// A hash of the columns and the rows that does not depend on the order of the rows.
     contents: u64,
 }
 
@@ -57,7 +64,7 @@ pub(crate) struct Rows {
 pub(super) enum Writes {
     /// All that any member has committed. The read waits for running DDL.
     Committed,
-    /// Those before this statement, which has not begun.
+    /// All that Galera has ordered before this statement. The statement itself has not run yet.
     Before(StatementId),
 }
 
@@ -78,7 +85,7 @@ pub(crate) struct Request {
 impl Unreplicated {
     /// Whether all members of the group have the table, with the same columns and rows.
     pub(super) async fn exists_equally(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
-        let Some(own) = self.read_rows(table, i64::MAX, writes, IfLocked::Wait).await? else {
+        let Some(own) = self.read_rows(table, ALL_ROWS, writes, IfLocked::Wait).await? else {
             return Ok(false);
         };
 
@@ -113,31 +120,35 @@ impl Unreplicated {
             let address = peer.address.ok_or("a member has no address")?;
             requests.push(self.client.post::<Rows>(address, PATH, &request, WRITE_TIMEOUT));
         }
+
         let (own, others) = tokio::try_join!(self.all_rows(&request), try_join_all(requests))?;
         Ok(others.iter().all(|other| other.as_ref() == Some(&own)))
     }
 
+    /// Also answers other members. A table that does not exist counts as empty.
     pub(crate) async fn all_rows(&self, request: &Request) -> Result<Rows, Failure> {
         if let Writes::Before(id) = request.writes {
-            timeout(READ_TIMEOUT, self.outcomes.reaches(id)).await?;
+            timeout(READ_TIMEOUT, self.outcomes.wait_until_next(id)).await?;
         }
-        let rows = self.read_rows(&request.table, i64::MAX, request.writes, IfLocked::Wait).await?;
+
+        let rows = self.read_rows(&request.table, ALL_ROWS, request.writes, IfLocked::Wait).await?;
         Ok(rows.unwrap_or_default())
     }
 
     async fn has_fewer_rows(&self, table: &Table, limit: u8, writes: Writes) -> Result<bool, Failure> {
-        let locked = match self.read_rows(table, limit.into(), writes, IfLocked::Fail).await {
+        let lock_error = match self.read_rows(table, limit.into(), writes, IfLocked::Fail).await {
             Err(error) if is_locked(&error) => error,
             own => return Ok(own?.is_none_or(|rows| rows.count < u64::from(limit))),
         };
 
+        // The table is locked here, so the first other member that answers counts the rows.
         let request = Request { table: table.clone(), writes };
         for address in self.other_members()? {
             if let Ok(Some(rows)) = self.client.post::<Rows>(address, PATH, &request, WRITE_TIMEOUT).await {
                 return Ok(rows.count < u64::from(limit));
             }
         }
-        Err(locked)
+        Err(lock_error)
     }
 
     fn other_members(&self) -> Result<Vec<IpAddr>, Failure> {
@@ -154,42 +165,13 @@ impl Unreplicated {
         if_locked: IfLocked,
     ) -> Result<Option<Rows>, Failure> {
         let mut connection = self.connect_for_rows().await?;
-        let open = format!("HANDLER {} OPEN AS filled", table.quoted());
-        let mut digest = Sha256::new();
-        let mut rows = Rows::default();
-        let add = |row: Row| {
-            rows.count += 1;
-            rows.has_key =
-                row.columns_ref().iter().any(|column| column.flags().contains(ColumnFlags::PRI_KEY_FLAG));
-            let values: Vec<String> = row.unwrap().iter().map(|value| value.as_sql(false)).collect();
-            let text = values.join(",");
-            rows.contents = rows.contents.wrapping_add(hash(&text));
-            digest.update(text);
-        };
-
-        let reading = async {
-            if writes == Writes::Committed {
-                connection.query_drop("SET wsrep_sync_wait = 15; SELECT 1").await?;
-            }
-            if if_locked == IfLocked::Fail {
-                connection.query_drop("SET lock_wait_timeout = 0").await?;
-            }
-            connection.query_drop(open).await?;
-            let read = format!("HANDLER filled READ FIRST LIMIT {limit}");
-            let result = connection.query_iter(read).await?;
-            let columns: Vec<String> = result.columns_ref().iter().map(describe).collect();
-            result.for_each_and_drop(add).await?;
-            Ok(hash(&columns.join(",")))
-        };
-        let read = within(WRITE_TIMEOUT, reading).await;
+        let reading = read_with_handler(&mut connection, table, limit, writes, if_locked);
+        let rows = within(WRITE_TIMEOUT, reading).await;
         disconnect(connection).await;
-        match read {
-            Ok(columns) => Ok(Some(Rows {
-                digest: hex::encode(digest.finalize()),
-                contents: rows.contents ^ columns,
-                ..rows
-            })),
-            Err(SqlError::Server(Error::Server(error))) if NO_TABLE.contains(&error.code) => Ok(None),
+
+        match rows {
+            Ok(rows) => Ok(Some(rows)),
+            Err(error) if is_no_table(&error) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -209,8 +191,50 @@ impl Unreplicated {
     }
 }
 
+/// Whether there is no such database or table, or it is a view. Then a statement has no rows to fill.
+pub(super) fn is_no_table(error: &SqlError) -> bool {
+    matches!(error.code(), Some(UNKNOWN_DATABASE | UNKNOWN_TABLE | NOT_A_TABLE))
+}
+
 pub(super) fn is_locked(error: &Failure) -> bool {
     error.downcast_ref::<SqlError>().and_then(SqlError::code) == Some(LOCK_WAIT_TIMEOUT)
+}
+
+async fn read_with_handler(
+    connection: &mut Conn,
+    table: &Table,
+    limit: i64,
+    writes: Writes,
+    if_locked: IfLocked,
+) -> Result<Rows, Error> {
+    if writes == Writes::Committed {
+        connection.query_drop(format!("SET {AWAIT_COMMITTED}; SELECT 1")).await?;
+    }
+    if if_locked == IfLocked::Fail {
+        connection.query_drop("SET lock_wait_timeout = 0").await?;
+    }
+
+    connection.query_drop(format!("HANDLER {} OPEN AS filled", table.quoted())).await?;
+    let result = connection.query_iter(format!("HANDLER filled READ FIRST LIMIT {limit}")).await?;
+    let columns: Vec<String> = result.columns_ref().iter().map(describe).collect();
+
+    let mut rows = Rows::default();
+    let mut digest = Sha256::new();
+    let add_row = |row: Row| {
+        rows.count += 1;
+        rows.has_key =
+            row.columns_ref().iter().any(|column| column.flags().contains(ColumnFlags::PRI_KEY_FLAG));
+
+        let values: Vec<String> = row.unwrap().iter().map(|value| value.as_sql(false)).collect();
+        let text = values.join(",");
+        rows.contents = rows.contents.wrapping_add(hash(&text));
+        digest.update(text);
+    };
+    result.for_each_and_drop(add_row).await?;
+
+    rows.contents ^= hash(&columns.join(","));
+    rows.digest = hex::encode(digest.finalize());
+    Ok(rows)
 }
 
 fn describe(column: &Column) -> String {

@@ -4,7 +4,7 @@
 //! also in stored code and prepared statements. The other members get the values with `SET STATEMENT`.
 //!
 //! `SET STATEMENT … FOR CALL` *encloses* other statements, whose own text does not show the values. The server does not
-//! report exactly when they apply, so DDL that needs them is refused for the rest of the client's request.
+//! report exactly when these values apply. So for the rest of the client's request, DDL that needs them is refused.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use crate::schema::tokens::{Quoting, Token, tokens};
 use crate::server::sql::{Sql, SqlError, disconnect, within};
 use crate::unreplicated::READ_TIMEOUT;
 
-/// `audit.c` has the same list.
+/// The settings that are tracked. `audit.c` has the same list.
 const NAMES: [&str; 12] = [
     "block_encryption_mode",
     "default_regex_flags",
@@ -39,7 +39,7 @@ const OLD_MODE: &str = "old_mode";
 const OLD_PASSWORDS: &str = "old_passwords";
 /// Ended sessions are forgotten whenever the number of entries reaches a multiple of this.
 const FORGET_EVERY: usize = 1024;
-/// The parser reads this name before `SET STATEMENT` takes effect.
+/// The parser reads the name `utf8` before `SET STATEMENT` takes effect.
 const AMBIGUOUS_UTF8: &str = "This session has set old_mode, so utf8 could mean another character set on other members. Write utf8mb3 or utf8mb4";
 const ENCLOSED: &str = "The other members do not get the values of SET STATEMENT ... FOR CALL, EXECUTE or a block. \
     Use SET, or put SET STATEMENT directly before the DDL";
@@ -55,7 +55,8 @@ pub(crate) struct Settings(BTreeMap<&'static str, Value>);
 enum Value {
     /// The value as SQL that means the same with every character set and `sql_mode`.
     Literal(String),
-    Computed,
+    /// The value is not known, for example because an expression has computed it.
+    Unknown,
     /// An enclosing `SET STATEMENT` may have changed it.
     Enclosed,
 }
@@ -65,6 +66,7 @@ enum Value {
 pub(crate) struct Sessions(Arc<Mutex<HashMap<u64, Settings>>>);
 
 impl Sessions {
+    /// The settings that apply to the current statement of this session.
     pub(crate) fn settings(&self, client: Client) -> Settings {
         let mut settings = self.stored(client);
         if client.is_enclosed {
@@ -77,22 +79,25 @@ impl Sessions {
         if !client.has_settings {
             return Settings::default();
         }
-        let unknown = || Settings(NAMES.map(|name| (name, Value::Computed)).into());
+
+        // The session has changed something. If the manager has no record of it, that could be any setting.
+        let unknown = || Settings(NAMES.map(|name| (name, Value::Unknown)).into());
         self.lock().get(&client.id).cloned().unwrap_or_else(unknown)
     }
 
-    /// Returns whether it is time to forget ended sessions.
+    /// Records a `SET` statement. Returns whether it is time to forget ended sessions.
     pub(crate) fn note_set(&self, client: Client, text: &[u8]) -> bool {
         let mut settings = self.stored(client);
         if client.is_enclosed {
             // The end of the enclosing statement may undo the change.
-            settings.0.extend(changes(text, true).into_iter().map(|(name, _)| (name, Value::Computed)));
+            settings.0.extend(changes(text, true).into_iter().map(|(name, _)| (name, Value::Unknown)));
         } else {
-            settings.read(text);
+            settings.apply(text);
         }
 
         let mut all = self.lock();
-        all.insert(client.id, settings).is_none() && all.len().is_multiple_of(FORGET_EVERY)
+        let is_new = all.insert(client.id, settings).is_none();
+        is_new && all.len().is_multiple_of(FORGET_EVERY)
     }
 
     pub(super) async fn forget_ended(&self, sql: &Sql) -> Result<(), SqlError> {
@@ -100,6 +105,7 @@ impl Sessions {
         let listing = connection.query::<u64, _>("SELECT ID FROM information_schema.PROCESSLIST");
         let open: HashSet<u64> = within(READ_TIMEOUT, listing).await?.into_iter().collect();
 
+        // A session that is newer than this connection may be missing from the list.
         let newest = u64::from(connection.id());
         self.lock().retain(|id, _| *id > newest || open.contains(id));
         disconnect(connection).await;
@@ -112,6 +118,7 @@ impl Sessions {
 }
 
 impl Settings {
+    /// Whether the session or the statement sets a time limit.
     pub(super) fn limits_time(&self, statement: &Statement) -> bool {
         let is_limit = |value: &Value| !matches!(value, Value::Literal(seconds) if seconds == "0");
         statement.sets(TIME_LIMIT) || self.0.get(TIME_LIMIT).is_some_and(is_limit)
@@ -122,32 +129,33 @@ impl Settings {
         if self.needed_by(statement).any(|(_, value)| *value == Value::Enclosed) {
             return Err(ENCLOSED.into());
         }
-        if let Some((name, _)) = self.needed_by(statement).find(|(_, value)| **value == Value::Computed) {
+        if let Some((name, _)) = self.needed_by(statement).find(|(_, value)| **value == Value::Unknown) {
             return Err(format!(
                 "The other members do not know this session's {name}. Set it to a number, a quoted value or DEFAULT"
             ));
         }
 
-        let is_ambiguous = |text: String| text.split("utf8").skip(1).any(|rest| !rest.starts_with("mb"));
-        if self.0.contains_key(OLD_MODE) && is_ambiguous(String::from_utf8_lossy(text).to_ascii_lowercase()) {
+        if self.0.contains_key(OLD_MODE) && has_plain_utf8(text) {
             return Err(AMBIGUOUS_UTF8.into());
         }
         Ok(())
     }
 
-    /// Whether a statement has got [`Self::assignments`].
-    pub(super) fn affect(&self, sent: &Statement) -> bool {
+    /// Whether the statement that was sent has got [`Self::assignments`].
+    pub(super) fn were_added_to(&self, sent: &Statement) -> bool {
         self.0.keys().any(|name| *name != TIME_LIMIT && sent.sets(name))
     }
 
+    /// What the other members need in the statement's `SET STATEMENT`, each as `name = value`.
     pub(super) fn assignments(&self, statement: &Statement) -> Vec<String> {
         let assignment = |(name, value): (&str, &Value)| match value {
             Value::Literal(literal) => Some(format!("{name} = {literal}")),
-            Value::Computed | Value::Enclosed => None,
+            Value::Unknown | Value::Enclosed => None,
         };
         self.needed_by(statement).filter_map(assignment).collect()
     }
 
+    /// The settings that can change the statement's result, except those that it sets itself.
     fn needed_by<'a>(&'a self, statement: &'a Statement) -> impl Iterator<Item = (&'static str, &'a Value)> {
         let (verb, object) = statement.command();
         let builds_table = match verb {
@@ -166,16 +174,18 @@ impl Settings {
         all.filter(move |(name, _)| is_needed(name) && !statement.sets(name))
     }
 
-    /// The session's `sql_mode` is not known. If it decides where a string ends, no value is trusted.
-    fn read(&mut self, text: &[u8]) {
-        let [changes, without_escapes] =
-            [true, false].map(|backslash_escapes| changes(text, backslash_escapes));
-        if changes != without_escapes {
-            self.0.extend(changes.iter().chain(&without_escapes).map(|(name, _)| (*name, Value::Computed)));
+    /// Applies a `SET` statement.
+    fn apply(&mut self, text: &[u8]) {
+        // The session's `sql_mode` is not known. If it decides where a string ends, no value is trusted.
+        let with_escapes = changes(text, true);
+        let without_escapes = changes(text, false);
+        if with_escapes != without_escapes {
+            let both = with_escapes.iter().chain(&without_escapes);
+            self.0.extend(both.map(|(name, _)| (*name, Value::Unknown)));
             return;
         }
 
-        for (name, value) in changes {
+        for (name, value) in with_escapes {
             match value {
                 Some(value) => self.0.insert(name, value),
                 None => self.0.remove(name),
@@ -186,21 +196,24 @@ impl Settings {
 
 /// Whether the text has a `SET STATEMENT` that changes one of the settings for other statements than its own.
 pub(super) fn encloses(text: &[u8]) -> bool {
-    let is_setting = |word: &String| word != TIME_LIMIT && NAMES.contains(&word.as_str());
-    let begins_with_one = |words: &[String]| {
-        let [set, statement, rest @ ..] = words else { return false };
-        if set != "set" || statement != "statement" {
-            return false;
-        }
-        let end = rest.iter().position(|word| word == "for").unwrap_or(rest.len());
-        let is_simple = rest.get(end + 1).is_some_and(|verb| is_among(&verb.to_ascii_uppercase(), SIMPLE));
-        rest[..end].iter().any(is_setting) && !is_simple
-    };
-
+    // The session's `sql_mode` is not known, so both ways to read a backslash are tried.
     [true, false].into_iter().any(|backslash_escapes| {
         let words = words_with_strings(text, Quoting { backslash_escapes, double_quotes_name: false });
-        (0..words.len()).any(|at| begins_with_one(&words[at..]))
+        (0..words.len()).any(|at| starts_with_enclosing(&words[at..]))
     })
+}
+
+fn starts_with_enclosing(words: &[String]) -> bool {
+    let [set, statement, rest @ ..] = words else { return false };
+    if set != "set" || statement != "statement" {
+        return false;
+    }
+
+    let for_at = rest.iter().position(|word| word == "for").unwrap_or(rest.len());
+    let changes_setting =
+        rest[..for_at].iter().any(|word| word != TIME_LIMIT && NAMES.contains(&word.as_str()));
+    let is_simple = rest.get(for_at + 1).is_some_and(|verb| is_among(&verb.to_ascii_uppercase(), SIMPLE));
+    changes_setting && !is_simple
 }
 
 /// The words in lower case. Those inside of strings count too, because the server does not report stored code's dynamic SQL.
@@ -215,7 +228,7 @@ fn words_with_strings(text: &[u8], quoting: Quoting) -> Vec<String> {
     lower_names(&all)
 }
 
-/// What a `SET` statement assigns to the session. None is the server's value.
+/// The tracked settings that a `SET` statement assigns to the session. `None` resets one to the server's value.
 fn changes(text: &[u8], backslash_escapes: bool) -> Vec<(&'static str, Option<Value>)> {
     let statement = Statement::parse(text, Quoting { backslash_escapes, double_quotes_name: true });
     let mut changes = Vec::new();
@@ -224,6 +237,8 @@ fn changes(text: &[u8], backslash_escapes: bool) -> Vec<(&'static str, Option<Va
 
     for assignment in statement.assignments() {
         let Some(equals) = assignment.iter().position(|token| token.word == "=") else { continue };
+
+        // The colon belongs to `:=`.
         let target = lower_names(&assignment[..equals]);
         let target: Vec<&str> = target.iter().map(String::as_str).filter(|word| *word != ":").collect();
         if let [scope @ ("global" | "session" | "local"), _, ..] = target[..] {
@@ -236,13 +251,14 @@ fn changes(text: &[u8], backslash_escapes: bool) -> Vec<(&'static str, Option<Va
             _ => continue,
         };
         if let Some(name) = NAMES.into_iter().find(|known| *known == name) {
-            changes.push((name, value(name, &assignment[equals + 1..])));
+            changes.push((name, parse_value(name, &assignment[equals + 1..])));
         }
     }
     changes
 }
 
-fn value(name: &str, tokens: &[Token]) -> Option<Value> {
+/// Reads the right side of an assignment. `None` is the server's value.
+fn parse_value(name: &str, tokens: &[Token]) -> Option<Value> {
     let written: String = tokens.iter().map(|token| String::from_utf8_lossy(token.text)).collect();
     let lower = written.to_ascii_lowercase();
     if lower == "default" || lower.strip_prefix("@@global.") == Some(name) {
@@ -257,12 +273,18 @@ fn value(name: &str, tokens: &[Token]) -> Option<Value> {
     let quoted = written.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
     let is_plain =
         |text: &&str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-,/ ".contains(&byte));
-    Some(match quoted.filter(is_plain) {
+    match quoted.filter(is_plain) {
         // `sql_mode` can make an empty string NULL.
-        Some("") => Value::Literal("x''".into()),
-        Some(text) => Value::Literal(format!("'{text}'")),
-        None => Value::Computed,
-    })
+        Some("") => Some(Value::Literal("x''".into())),
+        Some(text) => Some(Value::Literal(format!("'{text}'"))),
+        None => Some(Value::Unknown),
+    }
+}
+
+/// Whether the text has `utf8` without `mb3` or `mb4` after it.
+fn has_plain_utf8(text: &[u8]) -> bool {
+    let lower = String::from_utf8_lossy(text).to_ascii_lowercase();
+    lower.split("utf8").skip(1).any(|rest| !rest.starts_with("mb"))
 }
 
 fn lower_names(tokens: &[Token]) -> Vec<String> {
@@ -309,7 +331,7 @@ mod tests {
             ("SET @a = '\\', old_mode = 1 -- '", None),
         ] {
             let mut settings = Settings::default();
-            settings.read(set.as_bytes());
+            settings.apply(set.as_bytes());
             let found =
                 settings.check(&statement, text).ok().map(|()| settings.assignments(&statement).concat());
             assert_eq!(found.as_deref(), wanted, "{set}");

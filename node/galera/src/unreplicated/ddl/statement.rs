@@ -1,30 +1,34 @@
-//! What the text of a DDL statement says about its effects. The server has parsed it already, so it is valid. Pure.
+//! What the text of a DDL statement says about its effects. Pure.
+//!
+//! The server has already parsed the text, so it is valid, and patterns of words are enough to read it. A *word* is a token in
+//! upper case. All strings have the same word, and so have all quoted names: see [`crate::schema::tokens`].
+//!
+//! ```text
+//! SET STATEMENT a = 1 FOR   CREATE   OR REPLACE DEFINER = u   VIEW     v AS SELECT 1
+//! settings                  verb     options                  object   after the object
+//! ```
 
+mod changes;
 mod skipped;
+mod volatile;
 
 use std::ops::Range;
 
-use crate::schema::repeatable::{is_among, is_name};
+use crate::schema::repeatable::is_among;
 use crate::schema::tokens::{Quoting, Token, tokens};
 
-/// Functions whose value depends on the member or the session. No stored function is allowed in a column's default.
-const VOLATILE: &str = "UUID UUID_SHORT UUID_V4 UUID_V7 SYS_GUID RAND RANDOM_BYTES ENCRYPT SYSDATE NEXTVAL LASTVAL SETVAL \
-    CONNECTION_ID USER SESSION_USER SYSTEM_USER VERSION ROWNUM LAST_INSERT_ID ROW_COUNT FOUND_ROWS";
+/// The kinds of objects.
 const OBJECTS: &str = "TABLE TABLES VIEW INDEX TRIGGER PROCEDURE FUNCTION PACKAGE EVENT SEQUENCE DATABASE SCHEMA SERVER USER ROLE";
-/// All words of an event's schedule, except for functions and units.
-const SCHEDULE: &str = "AT EVERY STARTS ENDS INTERVAL CURRENT_TIMESTAMP CURRENT_DATE CURRENT_TIME LOCALTIME LOCALTIMESTAMP \
-    UTC_TIMESTAMP UTC_DATE UTC_TIME TIMESTAMP DATETIME DATE TIME AS FROM DIV MOD CASE WHEN THEN ELSE END AND OR NOT NULL";
-const UNITS: &str = "YEAR QUARTER MONTH WEEK DAY HOUR MINUTE SECOND MICROSECOND";
-const AFTER_SCHEDULE: &str = "ON RENAME ENABLE DISABLE COMMENT DO";
 
 #[derive(Clone)]
 pub(super) struct Statement<'a> {
-    /// `SET STATEMENT … FOR`.
+    /// The tokens of `SET STATEMENT … FOR`, if the statement begins with that.
     settings: Vec<Token<'a>>,
+    /// All other tokens.
     tokens: Vec<Token<'a>>,
 }
 
-/// An `ALTER TABLE` whose result can differ between members, if the table has rows.
+/// Why the result of an `ALTER TABLE` can differ between members, if the table has rows.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Filling {
     /// A new column gets values that each member computes by itself.
@@ -38,6 +42,7 @@ pub(super) enum Filling {
 impl<'a> Statement<'a> {
     pub(super) fn parse(text: &'a [u8], quoting: Quoting) -> Self {
         let mut tokens = tokens(text, quoting);
+
         let mut settings = Vec::new();
         while words(&tokens).starts_with(&["SET", "STATEMENT"])
             && let Some(end) = outside_parentheses(&words(&tokens), "FOR").next()
@@ -47,58 +52,66 @@ impl<'a> Statement<'a> {
         Self { settings, tokens }
     }
 
-    /// Its first word, and the kind of object, such as `("CREATE", "VIEW")`.
+    /// For a statement whose `sql_mode` is not known. Double quotes may then enclose a name.
+    pub(super) fn parse_without_mode(text: &'a [u8]) -> Self {
+        Self::parse(text, Quoting { backslash_escapes: true, double_quotes_name: true })
+    }
+
+    /// The verb and the kind of object, such as `("CREATE", "VIEW")`. Each is empty if there is none.
     pub(super) fn command(&self) -> (&str, &str) {
-        let verb = self.tokens.first().map_or("", |token| &token.word);
-        (verb, self.object().map_or("", |at| &self.tokens[at].word))
+        (self.verb(), self.object())
     }
 
-    fn object(&self) -> Option<usize> {
-        // An account's name and host need no quotes.
-        let follows_sign = |at: usize| at > 0 && is_among(&self.tokens[at - 1].word, "= @ .");
-        (0..self.tokens.len()).find(|at| is_among(&self.tokens[*at].word, OBJECTS) && !follows_sign(*at))
-    }
-
-    /// The tokens after the kind of object.
-    fn rest(&self) -> &[Token<'a>] {
-        self.object().map_or(&[], |at| &self.tokens[at + 1..])
+    /// The database, if it is named, and the table of a `CREATE TABLE` or `ALTER TABLE`. `None` if they are not UTF-8.
+    pub(super) fn table(&self) -> Option<(Option<String>, String)> {
+        let (name, _) = self.split_after_name()?;
+        match name {
+            [database, _dot, table] => Some((Some(database.name()?), table.name()?)),
+            _ => Some((None, name.last()?.name()?)),
+        }
     }
 
     pub(super) fn has_if_not_exists(&self) -> bool {
-        words(self.rest()).starts_with(&["IF", "NOT", "EXISTS"])
+        words(self.after_object()).starts_with(&["IF", "NOT", "EXISTS"])
     }
 
     /// The offset at which `IF NOT EXISTS` belongs.
     pub(super) fn end_of_command(&self) -> Option<usize> {
-        Some(self.tokens[self.object()?].end)
+        Some(self.tokens[self.object_index()?].end)
     }
 
-    /// The place of `DEFINER = …` or of `SQL SECURITY …` before the kind of object. `first`: its first word.
-    pub(super) fn option(&self, first: &str) -> Option<Range<usize>> {
-        let head = &self.tokens[..=self.object()?];
+    /// Where the option `DEFINER = …` or `SQL SECURITY …` is in the text. `first_word` is `DEFINER` or `SQL`.
+    pub(super) fn option_span(&self, first_word: &str) -> Option<Range<usize>> {
+        let head = &self.tokens[..=self.object_index()?];
         let words = words(head);
-        let is_start =
+
+        // An option ends where the next one starts, or at the object, which is the last of these words.
+        let is_boundary =
             |at: &usize| matches!(words[*at..], ["DEFINER", "=", ..] | ["SQL", "SECURITY", ..] | [_]);
-        let mut starts = (0..words.len()).filter(is_start).skip_while(|at| words[*at] != first);
-        Some(head[starts.next()?].start()..head[starts.next()?].start())
+        let mut boundaries = (0..words.len()).filter(is_boundary);
+        let start = boundaries.find(|at| words[*at] == first_word)?;
+        let end = boundaries.next()?;
+        Some(head[start].start()..head[end].start())
     }
 
-    /// Whether its `SET STATEMENT` has this variable.
+    /// Whether the statement's `SET STATEMENT` has this variable.
     pub(super) fn sets(&self, variable: &str) -> bool {
         self.settings.iter().filter_map(Token::name).any(|name| name.eq_ignore_ascii_case(variable))
     }
 
-    /// The offset and the text with which it gets further settings. Of several `SET STATEMENT`, only the last one counts.
-    pub(super) fn insertion(&self, assignments: &str) -> (usize, String) {
+    /// An offset, and the text to insert there so that the statement gets these settings.
+    pub(super) fn settings_insertion(&self, assignments: &str) -> (usize, String) {
+        // Of several `SET STATEMENT`, only the last one counts. So an existing one is extended.
         match self.settings.last() {
-            Some(end) => (end.start(), format!(", {assignments} ")),
+            Some(last_for) => (last_for.start(), format!(", {assignments} ")),
             None => (0, format!("SET STATEMENT {assignments} FOR ")),
         }
     }
 
     /// The parts of a `SET`.
     pub(super) fn assignments(&self) -> Vec<&[Token<'a>]> {
-        clauses(&self.tokens[usize::from(self.command().0 == "SET")..])
+        let list = if self.verb() == "SET" { &self.tokens[1..] } else { &self.tokens[..] };
+        split_at_commas(list)
     }
 
     pub(super) fn deletes_history(&self) -> bool {
@@ -106,142 +119,118 @@ impl<'a> Statement<'a> {
     }
 
     pub(super) fn changes_tablespace(&self) -> bool {
-        self.altered().is_some_and(|(_, changes)| matches!(words(changes)[..], ["DISCARD" | "IMPORT", ..]))
+        self.table_changes().is_some_and(|list| matches!(words(list)[..], ["DISCARD" | "IMPORT", ..]))
     }
 
-    /// Whether the server has put a name into UTF-8 that the client has `written` in another character set. The other
-    /// members would read it in the client's.
+    /// Whether the server has converted a name to UTF-8 that the client has `written` in another character set. The other
+    /// members would read it in the client's character set.
     pub(super) fn has_converted_name(&self, written: &[u8]) -> bool {
-        let is_written =
-            |letters: &[u8]| letters.is_empty() || written.windows(letters.len()).any(|part| part == letters);
-        let head = self.rest().iter().take_while(|token| !is_among(&token.word, "AS BEGIN RETURN"));
-        is_among(self.command().1, "VIEW PROCEDURE FUNCTION PACKAGE")
-            && !head.flat_map(|token| token.text.split(u8::is_ascii)).all(is_written)
+        if !is_among(self.object(), "VIEW PROCEDURE FUNCTION PACKAGE") {
+            return false;
+        }
+
+        let before_body =
+            self.after_object().iter().take_while(|token| !is_among(&token.word, "AS BEGIN RETURN"));
+        let mut non_ascii =
+            before_body.flat_map(|token| token.text.split(u8::is_ascii)).filter(|run| !run.is_empty());
+        non_ascii.any(|run| !written.windows(run.len()).any(|part| part == run))
     }
 
-    /// Whether it has no effect at all if it fails.
+    /// Whether the statement has no effect at all if it fails.
     pub(super) fn is_atomic(&self) -> bool {
         let words = words(&self.tokens);
         let is_list = words.contains(&",");
+
         match self.command() {
-            // The old object is dropped first.
+            // For other kinds, `CREATE OR REPLACE` first drops the old object.
             ("CREATE", object) if words.get(1) == Some(&"OR") => is_among(object, "VIEW TRIGGER INDEX"),
             ("DROP", "DATABASE" | "SCHEMA") => false,
             ("DROP", _) | ("CREATE" | "ALTER" | "RENAME", "USER" | "ROLE") => !is_list,
-            ("GRANT" | "REVOKE", _) => {
-                let mut accounts = words.iter().rev().take_while(|word| !is_among(word, "TO FROM"));
-                let has_parts =
-                    if words.contains(&"ON") { accounts.any(|word| *word == ",") } else { is_list };
-                !has_parts && !words.contains(&"(") && !words.contains(&"IDENTIFIED")
-            }
+            ("GRANT" | "REVOKE", _) => is_single_grant(&words),
             (verb, _) => is_among(verb, "CREATE ALTER RENAME TRUNCATE OPTIMIZE ANALYZE REPAIR FLUSH SET"),
         }
     }
 
-    /// Whether a parameter, a setting or a schedule needs a value that only the statement's own session has.
+    /// Whether a parameter, a setting or an event's schedule needs a value that only the statement's own session has.
     pub(super) fn reads_session(&self) -> bool {
         let has_parameter = self.settings.iter().chain(&self.tokens).any(|token| token.word == "?");
 
-        let settings = words(&self.settings);
-        let reads_variable =
-            settings.windows(3).any(|three| three[0] != "@" && three[1] == "@" && three[2] != "@");
-
-        let words = if self.command().1 == "EVENT" { words(self.rest()) } else { Vec::new() };
-        let head = words.split(|word| *word == "DO").next().unwrap_or_default();
-        let start = head.windows(2).position(|two| two == ["ON", "SCHEDULE"]).map_or(head.len(), |at| at + 2);
-        let schedule = head[start..].split(|word| is_among(word, AFTER_SCHEDULE)).next().unwrap_or_default();
-
         has_parameter
-            || reads_variable
-            || (0..schedule.len()).any(|at| is_volatile(&schedule[at..]) || is_variable(&schedule[at..]))
+            || volatile::has_user_variable(&words(&self.settings))
+            || (self.object() == "EVENT" && volatile::has_volatile_schedule(&words(self.after_object())))
     }
 
-    /// Whether it defines a table that each member would go on changing by itself: with InnoDB's own transaction IDs as
-    /// times, or with new partitions.
+    /// Whether the statement defines a system-versioned table whose history would differ between members. That happens if it
+    /// uses InnoDB's transaction IDs as times, or if each member adds partitions by itself.
     pub(super) fn has_local_history(&self) -> bool {
-        if self.command().1 != "TABLE" {
+        if self.object() != "TABLE" {
             return false;
         }
+        let words = words(self.after_object());
 
-        let words = words(self.rest());
-        let has_ids = words.split(|word| *word == ",").any(|column| {
+        let uses_transaction_ids = words.split(|word| *word == ",").any(|column| {
             let is_number = column.iter().any(|word| is_among(word, "BIGINT INT8 SERIAL"));
             is_number && column.windows(3).any(|three| three == ["AS", "ROW", "START"])
         });
-        let partitioning =
-            words.windows(2).position(|two| two == ["BY", "SYSTEM_TIME"]).map(|at| &words[at..]);
-        has_ids || partitioning.is_some_and(|words| outside_parentheses(words, "AUTO").next().is_some())
+
+        let partitioning = words.windows(2).position(|two| two == ["BY", "SYSTEM_TIME"]);
+        let adds_partitions =
+            partitioning.is_some_and(|at| outside_parentheses(&words[at..], "AUTO").next().is_some());
+
+        uses_transaction_ids || adds_partitions
     }
 
+    /// `None` unless the statement is an `ALTER TABLE` whose result depends on the member.
     pub(super) fn filling(&self) -> Option<Filling> {
-        let (_, changes) = self.altered()?;
-        if let [verb, "PARTITION", ref names @ ..] = words(changes)[..]
-            && names.first() != Some(&"BY")
-        {
-            let removes_rows = is_among(verb, "DROP TRUNCATE EXCHANGE CONVERT") && names != ["ALL"];
-            return Some(Filling::Partitions { removes_rows });
-        }
-        let clauses = clauses(changes);
-
-        let begins_with =
-            |clause: &[Token], verbs| clause.first().is_some_and(|first| is_among(&first.word, verbs));
-        let added: Vec<&Token> =
-            clauses.iter().filter(|clause| begins_with(clause, "ADD")).copied().flatten().collect();
-        let is_added = |column: &Token| {
-            let lower = |token: &Token| token.name().map(|name| name.to_lowercase());
-            added.iter().any(|token| lower(token) == lower(column))
-        };
-        // `ALTER c SET DEFAULT` also fills a column that the same statement adds.
-        let fills = |clause: &[Token]| {
-            let column = clause.windows(2).find(|two| two[1].word == "SET").map(|two| &two[0]);
-            begins_with(clause, "ADD") || (begins_with(clause, "ALTER") && column.is_some_and(is_added))
-        };
-        if clauses.iter().any(|clause| fills(clause) && has_volatile_default(&words(clause))) {
-            return Some(Filling::Volatile);
-        }
-
-        let numbers_rows = |clause: &[Token]| {
-            let words = words(clause);
-            let is_counter = |at: usize| is_among(words[at], "AUTO_INCREMENT SERIAL") && !is_name(&words, at);
-            begins_with(clause, "ADD MODIFY CHANGE") && (0..words.len()).any(is_counter)
-        };
-        let ignores = self.tokens[..self.object()?].iter().any(|token| token.word == "IGNORE");
-        (ignores || clauses.iter().any(|clause| numbers_rows(clause))).then_some(Filling::Ordered)
+        let list = self.table_changes()?;
+        let has_ignore = self.tokens[..self.object_index()?].iter().any(|token| token.word == "IGNORE");
+        changes::filling(list, has_ignore)
     }
 
-    /// The database, if it is named, and the table of a `CREATE TABLE` or `ALTER TABLE`. None if they are not UTF-8.
-    pub(super) fn table(&self) -> Option<(Option<String>, String)> {
-        match self.split_at_name()?.0 {
-            [database, _, table] => Some((Some(database.name()?), table.name()?)),
-            name => Some((None, name.last()?.name()?)),
-        }
+    fn verb(&self) -> &str {
+        self.tokens.first().map_or("", |token| &token.word)
     }
 
-    /// The name and the changes of an `ALTER TABLE`.
-    fn altered(&self) -> Option<(&[Token<'a>], &[Token<'a>])> {
+    fn object(&self) -> &str {
+        self.object_index().map_or("", |at| &self.tokens[at].word)
+    }
+
+    fn object_index(&self) -> Option<usize> {
+        // In `DEFINER = user@host`, the name and the host need no quotes, and can be any word.
+        let is_in_account = |at: usize| at > 0 && is_among(&self.tokens[at - 1].word, "= @ .");
+        (0..self.tokens.len()).find(|at| is_among(&self.tokens[*at].word, OBJECTS) && !is_in_account(*at))
+    }
+
+    fn after_object(&self) -> &[Token<'a>] {
+        self.object_index().map_or(&[], |at| &self.tokens[at + 1..])
+    }
+
+    /// The list of changes of an `ALTER TABLE`.
+    fn table_changes(&self) -> Option<&[Token<'a>]> {
         if self.command() != ("ALTER", "TABLE") {
             return None;
         }
-        let (name, rest) = self.split_at_name()?;
-        let wait_length = match words(rest)[..] {
-            ["WAIT", ..] => 2,
-            ["NOWAIT", ..] => 1,
-            _ => 0,
-        };
-        Some((name, rest.get(wait_length..)?))
+
+        let (_, after_name) = self.split_after_name()?;
+        match words(after_name)[..] {
+            ["WAIT", ..] => after_name.get(2..),
+            ["NOWAIT", ..] => after_name.get(1..),
+            _ => Some(after_name),
+        }
     }
 
-    /// The object's name, and what follows it.
-    fn split_at_name(&self) -> Option<(&[Token<'a>], &[Token<'a>])> {
-        let rest = self.rest();
+    /// The tokens of the object's name, and those that follow it.
+    fn split_after_name(&self) -> Option<(&[Token<'a>], &[Token<'a>])> {
+        let rest = self.after_object();
         let rest = match words(rest)[..] {
             ["IF", "EXISTS", ..] => &rest[2..],
             ["IF", "NOT", "EXISTS", ..] => &rest[3..],
             _ => rest,
         };
+
         let name_length = match words(rest)[..] {
             [".", ..] => 2,
-            [_, ".", ..] => 3,
+            [_database, ".", ..] => 3,
             _ => 1,
         };
         rest.split_at_checked(name_length)
@@ -250,33 +239,47 @@ impl<'a> Statement<'a> {
 
 /// Whether only the signs of a `/*!…*/` separate two words. The server removes them from the text of a stored object.
 pub(super) fn joins_words(text: &[u8], quoting: Quoting) -> bool {
-    let is_word = |at: usize| text[at].is_ascii_alphanumeric() || text[at] == b'_';
+    let is_in_word = |at: usize| text[at].is_ascii_alphanumeric() || text[at] == b'_';
+
     tokens(text, quoting).windows(2).any(|two| {
-        let gap = &text[two[0].end..two[1].start()];
-        let is_removed = gap.starts_with(b"*/") || gap.contains(&b'!');
-        is_removed
-            && !gap.iter().any(u8::is_ascii_whitespace)
-            && is_word(two[0].end - 1)
-            && is_word(two[1].start())
+        let gap_start = two[0].end;
+        let gap_end = two[1].start();
+        let gap = &text[gap_start..gap_end];
+
+        let has_comment_sign = gap.starts_with(b"*/") || gap.contains(&b'!');
+        let has_space = gap.iter().any(u8::is_ascii_whitespace);
+        has_comment_sign && !has_space && is_in_word(gap_start - 1) && is_in_word(gap_end)
     })
+}
+
+/// Whether a `GRANT` or `REVOKE` has one step: it names one account, at most one role, no columns and no password.
+fn is_single_grant(words: &[&str]) -> bool {
+    // With `ON`, the commas before the accounts only separate privileges.
+    let has_list = if words.contains(&"ON") {
+        words.iter().rev().take_while(|word| !is_among(word, "TO FROM")).any(|word| *word == ",")
+    } else {
+        words.contains(&",")
+    };
+
+    !has_list && !words.contains(&"(") && !words.contains(&"IDENTIFIED")
 }
 
 fn words<'a>(tokens: &'a [Token]) -> Vec<&'a str> {
     tokens.iter().map(|token| token.word.as_str()).collect()
 }
 
-/// The parts of a list with commas.
-fn clauses<'a, 'b>(list: &'b [Token<'a>]) -> Vec<&'b [Token<'a>]> {
-    let mut clauses = Vec::new();
+/// The parts of a list. Commas inside of parentheses do not count.
+fn split_at_commas<'a, 'b>(list: &'b [Token<'a>]) -> Vec<&'b [Token<'a>]> {
+    let mut parts = Vec::new();
     let mut start = 0;
     for end in outside_parentheses(&words(list), ",").chain([list.len()]) {
-        clauses.push(&list[start..end]);
+        parts.push(&list[start..end]);
         start = end + 1;
     }
-    clauses
+    parts
 }
 
-/// The places of this word.
+/// The indexes at which this word is outside of all parentheses.
 fn outside_parentheses(words: &[&str], wanted: &str) -> std::vec::IntoIter<usize> {
     let mut places = Vec::new();
     let mut depth = 0;
@@ -287,42 +290,6 @@ fn outside_parentheses(words: &[&str], wanted: &str) -> std::vec::IntoIter<usize
         }
     }
     places.into_iter()
-}
-
-fn has_volatile_default(words: &[&str]) -> bool {
-    let mut values = (1..words.len()).filter(|at| words[at - 1] == "DEFAULT").map(|at| &words[at..]);
-    values.any(|value| (0..length_of_value(value)).any(|at| is_volatile(&value[at..])))
-}
-
-/// The length of the literal, name, call or parentheses at the beginning.
-fn length_of_value(words: &[&str]) -> usize {
-    let mut depth = 0;
-    for (at, word) in words.iter().enumerate() {
-        depth += i32::from(*word == "(") - i32::from(*word == ")");
-        let continues = *word == "." || words.get(at + 1).is_some_and(|next| is_among(next, "( ."));
-        if depth <= 0 && !continues {
-            return at + 1;
-        }
-    }
-    words.len()
-}
-
-/// Whether the words begin with a value that depends on the member or the session.
-fn is_volatile(words: &[&str]) -> bool {
-    match words {
-        ["@", ..] | ["NEXT" | "PREVIOUS", "VALUE", ..] | [".", "NEXTVAL" | "CURRVAL", ..] => true,
-        // `ENCRYPT` chooses a salt if it gets none, and `RAND` with a seed depends on the order of rows.
-        [function, "(", ..] => is_among(function, VOLATILE),
-        _ => false,
-    }
-}
-
-/// Whether a schedule continues with a variable of a stored program.
-fn is_variable(words: &[&str]) -> bool {
-    let [word, rest @ ..] = words else { return false };
-    let is_name = word.starts_with(|first: char| first.is_alphabetic() || first == '`');
-    let is_unit = word.trim_start_matches("SQL_TSI_").split('_').all(|part| is_among(part, UNITS));
-    is_name && rest.first() != Some(&"(") && !is_unit && !is_among(word, SCHEDULE)
 }
 
 #[cfg(test)]

@@ -11,14 +11,17 @@ use mysql_async::prelude::Queryable;
 use crate::server::sql::{Sql, SqlError, disconnect, within};
 use crate::unreplicated::WRITE_TIMEOUT;
 
+/// The time between two samples. `provider.c` has the same value.
 const SAMPLE_SECONDS: i64 = 1 << 19;
 const DAY_SECONDS: i64 = 86_400;
 /// The offsets that MariaDB accepts as a time zone, in minutes.
 const OFFSETS: std::ops::RangeInclusive<i64> = -779..=780;
 /// Besides those around the changes of its offset, a zone must match every Nth sample.
 const CHECKED_EVERY: usize = 16;
-const NUMBER: &str = "%Y%m%d%H%M%S";
+/// A time as one number, which is how the library sends it.
+const DIGITS: &str = "%Y%m%d%H%M%S";
 
+/// A time zone, known only by its local times.
 pub(super) struct Zone(Vec<Sample>);
 
 #[derive(Clone, Copy)]
@@ -30,13 +33,18 @@ struct Sample {
 
 impl Sample {
     /// The offset from UTC in seconds, without whole days.
-    fn shift(self) -> i64 {
-        let (hour, minute, second) = (self.local / 10_000 % 100, self.local / 100 % 100, self.local % 100);
-        ((hour * 60 + minute) * 60 + second - self.unix_seconds).rem_euclid(DAY_SECONDS)
+    fn offset(self) -> i64 {
+        let hour = self.local / 10_000 % 100;
+        let minute = self.local / 100 % 100;
+        let second = self.local % 100;
+
+        let local_seconds = (hour * 60 + minute) * 60 + second;
+        (local_seconds - self.unix_seconds).rem_euclid(DAY_SECONDS)
     }
 }
 
 impl Zone {
+    /// Each local time has 8 bytes. The first is that of [`SAMPLE_SECONDS`] after the start of 1970.
     pub(super) fn parse(local_times: &[u8]) -> Self {
         let numbered = local_times.as_chunks().0.iter().zip(1..);
         let sample = |(local, number): (&[u8; 8], i64)| Sample {
@@ -49,41 +57,50 @@ impl Zone {
     /// Like `+02:00`, if the zone has always had this offset.
     pub(super) fn fixed_offset(&self) -> Option<String> {
         let first = *self.0.first()?;
-        if self.0.iter().any(|sample| sample.shift() != first.shift()) {
+        if self.0.iter().any(|sample| sample.offset() != first.offset()) {
             return None;
         }
 
-        let local = DateTime::strptime(NUMBER, first.local.to_string()).ok()?;
+        let local = DateTime::strptime(DIGITS, first.local.to_string()).ok()?;
         let seconds = TimeZone::UTC.to_timestamp(local).ok()?.as_second() - first.unix_seconds;
-        let (minutes, sign) = (seconds / 60, if seconds < 0 { '-' } else { '+' });
-        let is_accepted = seconds % 60 == 0 && OFFSETS.contains(&minutes);
-        is_accepted.then(|| format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
+        let minutes = seconds / 60;
+        if seconds % 60 != 0 || !OFFSETS.contains(&minutes) {
+            return None;
+        }
+
+        let sign = if seconds < 0 { '-' } else { '+' };
+        Some(format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
     }
 
-    /// Asks the server for a zone with these local times. Prefers its default zone.
+    /// Asks the server for a zone with these local times. It tries the server's default, then a fixed offset, and then all named zones.
     pub(super) async fn find_name(&self, sql: &Sql) -> Result<Option<String>, SqlError> {
         let mut connection = sql.connect().await?;
         let conditions = self.conditions();
-        let usual = "SELECT name FROM (SELECT @@global.time_zone AS name UNION ALL SELECT 'SYSTEM') zones";
-        let named = "SELECT name FROM mysql.time_zone_name";
+        let defaults = "SELECT name FROM (SELECT @@global.time_zone AS name UNION ALL SELECT 'SYSTEM') zones";
+        let all_zones = "SELECT name FROM mysql.time_zone_name";
 
-        let mut name = within(WRITE_TIMEOUT, connection.query_first(format!("{usual} {conditions}"))).await?;
+        let mut name =
+            within(WRITE_TIMEOUT, connection.query_first(format!("{defaults} {conditions}"))).await?;
         name = name.or_else(|| self.fixed_offset());
         if name.is_none() {
-            name = within(WRITE_TIMEOUT, connection.query_first(format!("{named} {conditions}"))).await?;
+            name = within(WRITE_TIMEOUT, connection.query_first(format!("{all_zones} {conditions}"))).await?;
         }
+
         disconnect(connection).await;
         Ok(name)
     }
 
+    /// The end of a query that finds a zone `name` with these local times.
     fn conditions(&self) -> String {
         let mut text = "WHERE name NOT LIKE 'posix/%' AND name NOT LIKE 'right/%'".to_owned();
         for (index, pair) in self.0.windows(2).enumerate() {
-            if pair[0].shift() == pair[1].shift() && index % CHECKED_EVERY != 0 {
+            let changes_offset = pair[0].offset() != pair[1].offset();
+            if !changes_offset && index % CHECKED_EVERY != 0 {
                 continue;
             }
+
             for sample in pair {
-                let utc = Timestamp::from_second(sample.unix_seconds).unwrap_or_default().strftime(NUMBER);
+                let utc = Timestamp::from_second(sample.unix_seconds).unwrap_or_default().strftime(DIGITS);
                 // Writing to a String cannot fail.
                 let _ = write!(text, " AND CONVERT_TZ({utc}, '+00:00', name) = {}", sample.local);
             }

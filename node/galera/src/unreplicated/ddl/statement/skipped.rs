@@ -2,7 +2,7 @@
 //!
 //! A part that is not proven to be skipped counts as run.
 
-use super::{Statement, clauses, words};
+use super::{Statement, split_at_commas, words};
 use crate::schema::repeatable::is_among;
 use crate::schema::tokens::Token;
 use crate::unreplicated::ddl::definition::Definition;
@@ -13,10 +13,11 @@ type Change<'a> = Vec<Token<'a>>;
 impl Statement<'_> {
     /// What the server runs of a `CREATE TABLE` or `ALTER TABLE`, if the table exists. None if that is nothing.
     pub(in crate::unreplicated::ddl) fn without_skipped(&self, table: &Definition) -> Option<Self> {
-        let Some((_, list)) = self.altered() else {
+        let Some(list) = self.table_changes() else {
             return (!self.has_if_not_exists()).then(|| self.clone());
         };
-        let changes: Vec<Change> = clauses(list).into_iter().flat_map(one_per_column).collect();
+
+        let changes: Vec<Change> = split_at_commas(list).into_iter().flat_map(one_per_column).collect();
         let kept: Vec<&[Token]> = (0..changes.len())
             .filter(|at| !is_skipped(&changes, *at, table))
             .map(|at| &changes[at][..])
@@ -40,16 +41,18 @@ fn one_per_column<'a>(change: &[Token<'a>]) -> Vec<Change<'a>> {
         return vec![change.to_vec()];
     };
 
-    let start = change.len() - 1 - columns.len();
-    let columns = clauses(&change[start..change.len() - 1]);
-    columns.into_iter().map(|column| [&change[..start - 1], column].concat()).collect()
+    let close = change.len() - 1;
+    let open = close - columns.len() - 1;
+    let columns = split_at_commas(&change[open + 1..close]);
+    columns.into_iter().map(|column| [&change[..open], column].concat()).collect()
 }
 
-/// The server can add the key of a column that it skips.
+/// Whether the change defines a column together with a key. The server can add that key although it skips the column.
 fn has_column_with_key(change: &[Token]) -> bool {
     let words = words(change);
     let is_key = |word: &&str| is_among(word, "UNIQUE KEY SERIAL");
-    !words.get(1).is_some_and(is_key) && words.iter().any(is_key)
+    let defines_only_key = words.get(1).is_some_and(is_key);
+    !defines_only_key && words.iter().any(is_key)
 }
 
 fn is_skipped(changes: &[Change], at: usize, table: &Definition) -> bool {
@@ -59,44 +62,52 @@ fn is_skipped(changes: &[Change], at: usize, table: &Definition) -> bool {
         return false;
     }
 
-    // Names beyond ASCII depend on the session's character set, and on MariaDB's rules for their case.
-    let name_before = |rest: &[&str]| {
-        let name = change[change.len() - rest.len() - 1].name();
-        name.filter(|name| name.is_ascii() && rest.first() != Some(&"."))
-    };
     let is_named_by_other = |verbs: &str, name: &str| {
-        let names = |token: &Token| token.name().is_some_and(|other| other.eq_ignore_ascii_case(name));
-        changes.iter().enumerate().any(|(index, other)| {
-            index != at
-                && other.first().is_some_and(|verb| is_among(&verb.word, verbs))
-                && other.iter().any(names)
-        })
+        let mut others = changes.iter().enumerate().filter(|(index, _)| *index != at);
+        others.any(|(_, other)| mentions(other, verbs, name))
     };
 
     match words(change).as_slice() {
         ["ADD", "COLUMN", "IF", "NOT", "EXISTS", _, rest @ ..]
-        | ["ADD", "IF", "NOT", "EXISTS", _, rest @ ..] => name_before(rest).is_some_and(|name| {
-            has(&table.columns, &name) && !is_named_by_other("DROP CHANGE RENAME", &name)
-        }),
+        | ["ADD", "IF", "NOT", "EXISTS", _, rest @ ..] => {
+            let Some(column) = name_before(change, rest) else { return false };
+            has(&table.columns, &column) && !is_named_by_other("DROP CHANGE RENAME", &column)
+        }
         ["MODIFY" | "CHANGE" | "DROP", "COLUMN", "IF", "EXISTS", _, rest @ ..]
         | ["MODIFY" | "CHANGE" | "DROP", "IF", "EXISTS", _, rest @ ..] => {
-            name_before(rest).is_some_and(|name| {
-                lacks(&table.columns, &name) && !is_named_by_other("ADD CHANGE RENAME", &name)
-            })
+            let Some(column) = name_before(change, rest) else { return false };
+            surely_lacks(&table.columns, &column) && !is_named_by_other("ADD CHANGE RENAME", &column)
         }
         ["ADD", "UNIQUE", "KEY" | "INDEX", "IF", "NOT", "EXISTS", _, rest @ ..]
         | ["ADD", "UNIQUE" | "KEY" | "INDEX", "IF", "NOT", "EXISTS", _, rest @ ..] => {
-            rest.first() == Some(&"(") && name_before(rest).is_some_and(|name| has(&table.keys, &name))
+            let Some(key) = name_before(change, rest) else { return false };
+            rest.first() == Some(&"(") && has(&table.keys, &key)
         }
         _ => false,
     }
+}
+
+/// The name that comes before `rest`, the last words of the change. `None` if it cannot be compared with the table's names.
+fn name_before(change: &[Token], rest: &[&str]) -> Option<String> {
+    let name = change[change.len() - rest.len() - 1].name()?;
+    let is_qualifier = rest.first() == Some(&".");
+
+    // Names beyond ASCII depend on the session's character set, and on MariaDB's rules for their case.
+    (name.is_ascii() && !is_qualifier).then_some(name)
+}
+
+/// Whether the change starts with one of the verbs, and has this name anywhere.
+fn mentions(change: &[Token], verbs: &str, name: &str) -> bool {
+    let has_verb = change.first().is_some_and(|verb| is_among(&verb.word, verbs));
+    has_verb && change.iter().filter_map(Token::name).any(|other| other.eq_ignore_ascii_case(name))
 }
 
 fn has(names: &[String], wanted: &str) -> bool {
     names.iter().any(|name| name.eq_ignore_ascii_case(wanted))
 }
 
-fn lacks(names: &[String], wanted: &str) -> bool {
+/// MariaDB may take a name beyond ASCII as equal to the wanted one.
+fn surely_lacks(names: &[String], wanted: &str) -> bool {
     names.iter().all(|name| name.is_ascii()) && !has(names, wanted)
 }
 

@@ -1,4 +1,4 @@
-//! Statements that must not come from an import's source. They are refused also while a member is alone.
+//! Refuses the statements that must not come from an import's source, also while a member is alone.
 
 use mysql_async::prelude::Queryable;
 
@@ -14,7 +14,7 @@ const IMPORT_MARKER: &str = "quartet-import";
 const FUNCTIONS: &str = "SELECT 1 FROM mysql.proc WHERE db <> 'sys' AND type <> 'PROCEDURE' LIMIT 1";
 
 impl Unreplicated {
-    pub(super) async fn check_harm(&self, statement: &Statement<'_>) -> Result<(), String> {
+    pub(super) async fn check_imported(&self, statement: &Statement<'_>) -> Result<(), String> {
         if !self.volume.data().join(IMPORT_MARKER).exists() {
             return Ok(());
         }
@@ -29,10 +29,12 @@ impl Unreplicated {
         }
     }
 
+    /// Whether the server has stored functions or packages, other than those of `sys`.
     async fn has_functions(&self) -> Result<bool, SqlError> {
         let mut connection = self.sql.connect().await?;
         let found: Option<u8> = within(READ_TIMEOUT, connection.query_first(FUNCTIONS)).await?;
         disconnect(connection).await;
+
         Ok(found.is_some())
     }
 }
