@@ -1,6 +1,10 @@
 //! What SQL needs beyond the privileges of one database's owner, and what it can meet. Pure.
 //!
 //! Only text that the superuser has written is judged here. If the answer is too little, the server denies the statement.
+//!
+//! This module has its own scanner, [`tokens`], and its result decides privileges. It does not know the `sql_mode`, so it takes
+//! `"other"` as a name, and it gives each name without its quotes. The module `tokens` takes that as a string unless the mode has
+//! `ANSI_QUOTES`, and gives all quoted names the same word. With it, this module would find other needs in the same text.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Splits SQL text into statements like the `mariadb` client: at the delimiter, which `DELIMITER` changes, but not
 //! inside quotes and comments.
+//!
+//! This scanner is separate from `tokens` because it follows the client, not the server. A delimiter can be any text, also in
+//! the middle of a word (`END$$`), and `--` before a statement starts a comment even without a space.
 
 /// Returns the statements without their delimiters. Text that contains only comments and spaces is not a statement.
 pub fn statements(text: &str) -> Vec<&str> {

@@ -1,4 +1,7 @@
 //! Quotes parts of SQL statements, classifies statements, and redacts passwords. Pure.
+//!
+//! [`words`] is a scanner of its own, for the first three words of an `initSql` statement. Unlike `tokens`, it drops all signs
+//! and quotes, and skips only the comments before the statement. So the two find different words in the same text.
 
 use sha1::{Digest, Sha1};
 

@@ -1,4 +1,7 @@
 //! Splits a statement into words, names, strings and signs. It can have any character set that extends ASCII. Pure.
+//!
+//! This scanner reads as the server does: bytes, with the quotes of a given `sql_mode`. A quoted name never looks like a keyword,
+//! and a string stays a token. The scanners in `split`, `reach` and `statement` differ on these points, and say why.
 
 /// The word of every string.
 const STRING: &str = "0";
