@@ -10,6 +10,8 @@ const NO_DURATION: &str = "must be a duration";
 fn common() -> Cases {
     let peers = |peers| json!({"networkPolicy": {"clients": {"from": peers}}});
     let block = json!({"ipBlock": {"cidr": "10.0.0.0/8"}});
+    let backup = |field: &str, value: &str| json!({"backup": {"s3": {"bucket": "backups"}, field: value}});
+    let s3 = |field: &str, value: &str| json!({"backup": {"s3": {"bucket": "backups", field: value}}});
     Cases {
         refused: vec![
             (json!({"storage": {"size": "1Mi"}}), "storage.size must be at least 64Mi"),
@@ -30,6 +32,10 @@ fn common() -> Cases {
             (json!({"imagePullPolicy": "Sometimes"}), "one of Always, IfNotPresent, Never"),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
             (json!({"storage": {"size": "big"}}), "must be a size like"),
+            (backup("keepFor", "a month"), "must be a duration in s, m, h and d"),
+            (backup("compression", "gzip"), "one of none, zstd"),
+            (s3("addressing", "dns"), "one of path, virtualHost"),
+            (s3("serverSideEncryption", "true"), "one of AES256, aws:kms"),
         ],
         accepted: vec![
             json!({"tls": {"enabled": true, "required": true}}),
@@ -38,6 +44,8 @@ fn common() -> Cases {
             peers(json!([{"podSelector": {}}, block])),
             json!({"storage": {"size": "2.5 GiB"}, "resources": {"limits": {"memory": "1GiB"}}}),
             json!({"deletionPolicy": "delete", "imagePullPolicy": "NEVER"}),
+            backup("keepFor", "30 d"),
+            s3("addressing", "VirtualHost"),
         ],
         refused_changes: vec![
             (json!({"storage": {"size": "1000Mi"}}), "storage.size may not shrink"),
@@ -184,9 +192,17 @@ pub(super) fn storage_cluster() -> Cases {
 
 /// The cases of both databases.
 fn database() -> Cases {
-    let users = json!([{"name": "app", "database": "app", "access": "admin"}]);
+    let user = |mut user: Value| {
+        (user["name"], user["database"]) = (json!("app"), json!("app"));
+        json!({"databases": [{"name": "app"}, {"name": "test_app"}], "users": [user]})
+    };
     common().with(Cases {
-        refused: vec![(json!({"databases": [{"name": "app"}], "users": users}), "one of owner, readWrite")],
+        refused: vec![
+            (user(json!({"access": "admin"})), "one of owner, readWrite"),
+            (user(json!({"alsoDatabases": ["nowhere"]})), "each of alsoDatabases must be one of databases"),
+            (user(json!({"monitor": true})), "monitor is not allowed for an owner"),
+        ],
+        accepted: vec![user(json!({"alsoDatabases": ["test_app"], "access": "readOnly", "monitor": true}))],
         refused_changes: vec![(
             json!({"import": {"uriSecretRef": {"name": "old"}}}),
             "import can be set only",
@@ -222,6 +238,10 @@ pub(super) fn galera_cluster() -> Cases {
             (json!({"users": [{"name": "App"}]}), "users: name must be lower-case letters"),
             (json!({"users": [{"name": "root"}]}), "users: name must not be root"),
             (user("nowhere"), "users: database must be one of databases"),
+            (
+                json!({"databases": [{"name": "a"}], "users": [{"name": "app", "alsoDatabases": ["a"]}]}),
+                "users: alsoDatabases needs database",
+            ),
             (json!({"databases": [{"name": "a"}, {"name": "a"}]}), "Duplicate value"),
         ],
         accepted: vec![
