@@ -1,4 +1,6 @@
 //! Refuses the statements that must not come from an import's source, also while a member is alone.
+//!
+//! It does not know who has sent a statement. So while an import runs, it refuses them for all sessions of this member.
 
 use mysql_async::prelude::Queryable;
 

@@ -1,20 +1,23 @@
 //! Makes sure that a DDL statement has the same result on all members, or on none.
 //!
-//! Galera sends only the text of a DDL statement, and each member runs it. The member with the client's session is the *origin*.
-//! The others lack that session, so they could compute other values, or succeed where the origin fails.
+//! Galera sends a DDL statement as text, with a few settings, and each member runs it. The member with the client's session
+//! is the *origin*. The others lack that session, so they could compute other values, or succeed where the origin fails.
 //!
-//! The *library* (`server/provider.c` and `server/audit.c`) runs inside of each member's MariaDB. At fixed points, it asks that
-//! member's *manager*, this program, a [`Question`], and waits for the answer. This folder has the answers.
+//! The *library* (the C files in `server/`) runs inside of each member's MariaDB. At fixed points, it asks that member's
+//! *manager*, this program, a [`Question`], and waits for the answer without a time limit. This folder has the answers.
 //!
 //! # The path of a statement
 //!
-//! | step | question | asked on | the manager |
-//! |---|---|---|---|
-//! | 1 | `Propose` | the origin, before it sends the statement | refuses it, or adds the session's clock and settings: [`proposal`] |
-//! | 2 | `Begin` | the origin, when Galera has ordered it and all earlier writes are applied | repeats the checks that other clients can outdate: [`proposal`] |
-//! | 3 | `Apply` | each other member, before it runs the statement | waits a moment for the origin. If the statement has failed there without an effect, this member skips it: [`outcome`] |
-//! | 4 | `Confirm` | the origin, after a success | waits until a majority has applied it: [`super::majority`] |
-//! | 4 | `Failed` | any member, after a failure and before Galera's vote | records whether it can have had an effect: [`outcome`] |
+//! 1. `Propose`, on the origin, before it sends the statement. The manager waits until most members can apply DDL. Then it
+//!    refuses the statement, or adds the session's clock and settings: [`proposal`].
+//! 2. `Begin`, on the origin, when Galera has ordered the statement and all earlier writes are applied. The manager repeats
+//!    the checks that other clients can outdate. The statement is already sent, so a refusal leads to `Failed`.
+//! 3. `Apply`, on each other member, before it runs the statement. This can come before or during step 2. The manager waits
+//!    for the origin. If the statement has failed there without an effect, this member skips it: [`outcome`].
+//! 4. `Confirm`, on the origin, after a success. The client's answer waits until a majority has applied the statement:
+//!    [`super::majority`]. Without a majority, the library kills its server, which then needs a full copy.
+//! 5. `Failed`, instead of `Confirm`, and on each other member that has failed or skipped the statement. The manager records
+//!    whether it can have had an effect: [`outcome`]. Galera's vote on the result waits for this answer.
 //!
 //! # Other questions
 //!
@@ -24,19 +27,21 @@
 //! |---|---|---|
 //! | `Set` | after `SET` | remembers the values for the session's later DDL: [`settings`] |
 //! | `Encloses` | before `SET STATEMENT` | says whether other DDL can run inside of it: [`settings`] |
-//! | `Local` | before an `ALTER` that MariaDB does not replicate | refuses it: [`local`] |
-//! | `Dropped` | after a failed `CREATE OR REPLACE TABLE … SELECT` has dropped the old table | drops it on the others too: [`local`] |
+//! | `Local` | before an `ALTER` that MariaDB does not replicate | refuses it for a routine or a tablespace: [`local`] |
+//! | `Dropped` | after a failed `CREATE OR REPLACE TABLE … SELECT` | drops the old table on the others too: [`local`] |
 //! | `History` | before `DELETE HISTORY` | refuses it if the others cannot apply it: [`history`] |
-//! | `Follow` | before a consumer reads the binary log | skips earlier DDL that only this member has logged: [`super::consumers`] |
+//! | `Follow` | before a consumer reads the binary log | skips earlier DDL that only this log has: [`super::consumers`] |
 //!
-//! A member that is alone in its group allows most statements that it would otherwise refuse. It records that the other members
-//! need a full copy of its data when they join.
+//! A member that is alone in its group allows most statements that it would otherwise refuse. It records that the other
+//! members need a full copy of its data when they join.
 //!
 //! # The other modules
 //!
-//! [`question`] has the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the statement's events
-//! with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`]. [`time_zone`] finds the
-//! session's time zone.
+//! [`question`] has the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the statement's
+//! binary log events with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`].
+//! [`time_zone`] finds the session's time zone.
+//!
+//! The managers also ask each other over HTTP: see `PATH` in [`outcome`], [`rows`] and [`history`].
 
 mod checks;
 mod definition;
@@ -105,7 +110,7 @@ impl Unreplicated {
     async fn answer_connection(self, mut stream: UnixStream, sessions: Sessions) -> io::Result<()> {
         let question = Question::read(&mut stream).await?;
 
-        // The library closes the connection if it stops waiting, for example after `KILL`.
+        // The library closes the connection if `KILL` ends its wait. That is possible only during `Propose`.
         let answer = tokio::select! {
             answer = self.answer_question(question, &sessions) => answer,
             _closed = stream.read_u8() => None,
@@ -117,7 +122,7 @@ impl Unreplicated {
         }
     }
 
-    /// `None` closes the connection without an answer.
+    /// `None` closes the connection without an answer. [`question`] says what the library does then.
     async fn answer_question(&self, question: Question, sessions: &Sessions) -> Option<Vec<u8>> {
         match question {
             Question::Propose(proposal) => {

@@ -1,7 +1,7 @@
 //! A statement that fails in its session must fail on all members.
 //!
-//! It can fail for reasons that the other members do not share, such as `LOCK TABLES` or `max_statement_time`. So before they
-//! run it, they ask the origin for its outcome. The origin delays its answer until the statement ends, or for a *head start*:
+//! It can fail for reasons that the other members do not share, such as `LOCK TABLES` or `max_statement_time`. So before
+//! they run it, they ask the origin for its outcome. The origin answers when the statement ends, or after a *head start*:
 //!
 //! | on the origin, the statement | the other members |
 //! |---|---|
@@ -9,6 +9,9 @@
 //! | has succeeded, or has failed and may have had an effect | run it |
 //! | is still being checked, or still runs and has a time limit | ask again |
 //! | still runs, without a time limit | run it at the same time |
+//! | has not reached `Begin`, because the origin lags behind | run it, although the origin may yet refuse it |
+//!
+//! They also run it if the origin does not answer.
 //!
 //! If the results differ, Galera's vote decides. A member with another result than the majority gets a full copy.
 
@@ -32,9 +35,10 @@ use crate::unreplicated::{READ_TIMEOUT, Unreplicated, votes};
 pub(crate) const PATH: &str = "/outcome";
 /// How long the other members wait for the origin. A long statement blocks all writes for this much longer.
 const HEAD_START: Duration = Duration::from_secs(5);
-/// How many errors the origin keeps for members that lag behind.
+/// How many errors the origin keeps for members that lag behind. They run a statement whose error is forgotten.
 const ERRORS_MAX: usize = 1024;
-/// Errors with which any statement ends before it changes something.
+/// Errors with which any statement ends before it changes something. The library reports a refusal at `Begin` as 1227, so
+/// that code must stay in the list.
 const BEFORE_ANY_EFFECT: [u16; 10] = [
     1044, // ER_DBACCESS_DENIED_ERROR
     1142, // ER_TABLEACCESS_DENIED_ERROR
@@ -61,7 +65,7 @@ pub(crate) struct StatementId {
 pub(crate) enum Outcome {
     /// This member is not its origin.
     NotMine,
-    /// It has succeeded, may have had an effect, or is still running.
+    /// It has succeeded, may have had an effect, still runs without a time limit, or has not begun.
     Run,
     /// It is still running, and may yet be refused or reach its time limit.
     AskAgain,

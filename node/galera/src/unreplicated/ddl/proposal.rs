@@ -42,7 +42,7 @@ pub(crate) struct Proposal {
 /// The events for the other members, or the error message for the client.
 type Reviewed = Result<Vec<u8>, String>;
 
-/// The answer to a proposal. Its last byte is 1 after events, and 0 after an error message.
+/// The answer to a proposal. Its last byte is 1 after events, and 0 after an error message, which makes that a C string.
 pub(crate) fn encode(reviewed: Reviewed) -> Vec<u8> {
     let is_accepted = reviewed.is_ok();
     let mut answer = reviewed.unwrap_or_else(String::into_bytes);
@@ -66,7 +66,7 @@ impl Unreplicated {
         let checked = checked.and_then(|()| settings.check(&statement, &query.text));
         self.allow_if_alone(checked).await?;
 
-        // An event keeps the name of its zone.
+        // `CREATE EVENT` and `ALTER EVENT` store the name of the zone, so an equal offset is not enough for them.
         let is_event = statement.command().1 == "EVENT";
         let zone = match proposal.zone.fixed_offset() {
             Some(offset) if !is_event => offset,
@@ -161,7 +161,7 @@ impl Proposal {
         }
     }
 
-    /// Prepares a statement without any checks. The session's time zone must be an offset.
+    /// Prepares a statement without any checks, for the library's test in `trial.rs`. The time zone must be an offset.
     pub(crate) fn unchecked(&self, settings: &Settings) -> Reviewed {
         let zone = self.zone.fixed_offset().ok_or(UNKNOWN_ZONE)?;
         Ok(self.events_for_others(&zone, settings).ok_or(UNREADABLE)?)
@@ -177,6 +177,7 @@ impl Proposal {
         restore_if_not_exists(query, &written)?;
 
         // The view keeps the options that the client has not named, but the server sends their defaults.
+        // A client that may not name a definer becomes the definer on all members: see `set_definer` in `provider.c`.
         if written.command() == ("ALTER", "VIEW") {
             remove_option_unless_written(query, &written, "SQL");
             if self.client.names_definers {

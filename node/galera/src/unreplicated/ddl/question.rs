@@ -11,7 +11,20 @@
 //! | 16 | the UUID of the origin's server |
 //! | 8 + n | each part, after its length |
 //!
-//! The answer also follows its length, in 8 bytes. The manager can instead close the connection, which means "no".
+//! The UUIDs and the seqno are zero unless the question has a [`StatementId`].
+//!
+//! The answer also follows its length, in 8 bytes. An empty answer is not the same as none. There is none if the manager
+//! closes the connection or cannot be reached:
+//!
+//! | question | without an answer, the library |
+//! |---|---|
+//! | `Propose` | does not send the statement, which fails |
+//! | `Begin`, `Apply`, `Local`, `History` | lets the statement run |
+//! | `Confirm`, `Dropped` | kills its server, which then needs a full copy |
+//! | `Failed` | logs an error, and lets Galera vote |
+//! | `Set` | continues as after an answer |
+//! | `Encloses` | assumes "yes" |
+//! | `Follow` | closes the consumer's connection |
 
 use std::io;
 
@@ -37,7 +50,7 @@ const HISTORY: u8 = 9;
 const FOLLOW: u8 = 10;
 
 /// The [parent module](super) says when each is asked. `text` is a statement as the client wrote it, and `events` is what
-/// Galera sends: see [`super::write_set`].
+/// Galera sends: see [`super::write_set`]. The field `history` is the cluster's UUID. It is unrelated to `History`.
 pub(crate) enum Question {
     Propose(Proposal),
     Begin { id: StatementId, client: Client, events: Vec<u8> },
@@ -59,7 +72,7 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     /// The library has asked [`Question::Set`] for this session since its last reset.
     pub(super) has_settings: bool,
-    /// The manager has answered "yes" to [`Question::Encloses`] for the session's current request.
+    /// [`Question::Encloses`] has got "yes", or no answer, during the session's current request.
     pub(super) is_enclosed: bool,
     /// The session may name any account as the definer of stored code. So it is as powerful as the superuser.
     pub(super) names_definers: bool,

@@ -5,7 +5,7 @@
 //!
 //! After `LOCK TABLES … WRITE`, no other session of this member can read the rows, and the statement's own session may
 //! have that lock. The lock has no effect on the other members, so one of them counts the rows instead. Their order on this
-//! member cannot be checked then.
+//! member cannot be checked then, so a statement that depends on it passes only with fewer than two rows.
 
 use std::net::IpAddr;
 
@@ -52,6 +52,7 @@ impl Table {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rows {
     count: u64,
+    /// The table has a primary key. Always false without rows. It is used only when two summaries are compared.
     has_key: bool,
     /// A hash of the rows that depends on their order.
     digest: String,

@@ -141,7 +141,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Whether the statement that was sent has got [`Self::assignments`].
+    /// Whether the statement that was sent has got [`Self::assignments`]. Also true if the client's own `SET STATEMENT`
+    /// names a setting that the session has changed.
     pub(super) fn were_added_to(&self, sent: &Statement) -> bool {
         self.0.keys().any(|name| *name != TIME_LIMIT && sent.sets(name))
     }

@@ -35,7 +35,7 @@ pub(super) enum Filling {
     Volatile,
     /// Rows are numbered or dropped in the order in which they are stored.
     Ordered,
-    /// Partitions are added or changed.
+    /// Partitions are added, changed or removed. This matters only with `PARTITION BY SYSTEM_TIME`: see [`super::history`].
     Partitions { removes_rows: bool },
 }
 
@@ -180,7 +180,7 @@ impl<'a> Statement<'a> {
         uses_transaction_ids || adds_partitions
     }
 
-    /// `None` unless the statement is an `ALTER TABLE` whose result depends on the member.
+    /// `None` unless the statement is an `ALTER TABLE` whose result can depend on the member. The table decides if it does.
     pub(super) fn filling(&self) -> Option<Filling> {
         let list = self.table_changes()?;
         let has_ignore = self.tokens[..self.object_index()?].iter().any(|token| token.word == "IGNORE");
