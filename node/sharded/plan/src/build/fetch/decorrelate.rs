@@ -190,6 +190,7 @@ impl<'a> Groups<'a> {
 }
 
 /// An aggregate's argument is also computed for rows that the statement does not ask for, so it must not divide, cast or call.
+/// Unlike `Functions::is_harmless`, this allows `+`, `-` and `*`. If they overflow, the router tries a cautious plan.
 fn is_harmless(node: &Node) -> bool {
     let may_fail = match &node.node {
         Some(NodeEnum::AExpr(operation)) => {

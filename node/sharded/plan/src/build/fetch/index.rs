@@ -1,6 +1,7 @@
 //! Gives fetched rows an index, where a subquery looks some of them up for each row of the statement.
 //!
 //! The index is a `jsonb` object with the rows of each key. PostgreSQL builds it once, and finds a key by binary search.
+//! It serves the subqueries that `decorrelate` has not turned into joins.
 
 use pg_query::Node;
 use pg_query::protobuf::SubLinkType;

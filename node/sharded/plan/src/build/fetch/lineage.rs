@@ -14,9 +14,9 @@ use crate::schema::shape::Column;
 /// Which source has which rows. A source is given by its index. Higher numbers stand for `constants`.
 #[derive(Default)]
 pub(super) struct Lineage {
-    /// The source of each table that has one.
+    /// The source of each table that has one, and the number of each function in FROM that has constant rows.
     pub(super) tables: HashMap<RelationId, usize>,
-    /// The source of each subquery that has one.
+    /// The source of each subquery that can take part in restrictions, and the number of each constant query.
     pub(super) results: HashMap<QueryId, usize>,
     /// By source: a query for its rows, or for more than these. Only a source with an entry can be a driver.
     pub(super) rows: HashMap<usize, String>,

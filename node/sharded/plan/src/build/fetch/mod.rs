@@ -10,15 +10,19 @@
 //! PostgreSQL runs   SELECT h.b FROM unnest($1) o JOIN unnest($2) h ON h.k = o.a WHERE o.b > 5
 //! ```
 //!
-//! A shard returns its sources with one query, so they come from one snapshot. The rows are in PostgreSQL's binary format,
-//! so their values, types and collations do not depend on any setting.
+//! Shard 0 runs the rewritten statement. UPDATE, DELETE and MERGE may instead run on several shards, each with the same
+//! fetched rows (`Strategy::Broadcast`). The table that a statement changes is never replaced by fetched rows.
+//!
+//! A shard's sources must come from one snapshot. If the transaction has none, one query returns them all: see the router's
+//! `session/execute/sources.rs`. The rows are in PostgreSQL's binary format, so their values, types and collations do not
+//! depend on any setting. `src/tests/fetching.sql` shows complete plans.
 //!
 //! # Terms
 //!
 //! | term | meaning |
 //! |---|---|
 //! | *source* | the rows for one mention of a table, or for one subquery: [`Source`] |
-//! | *carrier* | an array parameter that holds the rows of a source, or one of its columns |
+//! | *carrier* | an array parameter that holds the rows of a table's source, or one column of a subquery's source |
 //! | *in place* | the statement reads the real table, and not fetched rows |
 //! | *restriction* | a condition that leaves out the rows of a source that the statement cannot use |
 //! | *driver* | a source whose rows a restriction needs. If source 1 above is small, it can drive source 0 |
@@ -37,13 +41,23 @@
 //! 2. `tables` makes sources of the other tables. `pushdown` and `first_rows` reduce their rows, `grouping` keeps GROUP BY
 //!    valid, and `index` speeds up lookups.
 //! 3. `statistics` makes sources of `quartet.activity` and `quartet.tables`.
-//! 4. `target` adds the table that an UPDATE or DELETE changes, as a possible driver.
+//! 4. `target` adds the table that an UPDATE or DELETE changes, as a possible driver. It stays only if step 5 uses it.
 //! 5. `restrictions` finds the restrictions, with `lineage` and `constants`.
 //! 6. `phantoms` checks whether a driver that is read in place could make the statement fail. If so, planning starts again,
 //!    and such drivers are fetched.
 //!
 //! Steps 1 to 3 record their changes of the text in the `editor`, which applies them at the end.
 //! The plan only lists the possible restrictions. While the router fetches, `schedule` chooses among them.
+//!
+//! The router may call [`Fetch::with_options`] several times for one statement:
+//!
+//! | it plans again if | with |
+//! |---|---|
+//! | [`Fetch::undescribed`] is not empty | more entries in [`Site::described`] |
+//! | a shard has failed to compute an expression | [`FetchOptions::is_cautious`] |
+//! | the fetched rows were too many for parameters | [`Site::stored`] |
+//! | the query of [`Fetch::proof`] has returned false | more [`FetchOptions::spare_rows`], or `None` |
+//! | other writers keep changing the rows of [`Fetch::target`] | [`FetchOptions::target_drives`] turned off |
 
 mod constants;
 mod decorrelate;
@@ -86,6 +100,7 @@ use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::Schema;
 
 /// How often `decorrelate` and `partial_groups` may rewrite one statement. Planning starts again each time.
+/// At the limit, step 1 ends at the next query that could be rewritten, and step 2 takes the remaining tables.
 const REWRITES_MAX: usize = 16;
 /// A statement with more sources gets no restrictions. Finding and trying them would take too long.
 const RESTRICTED_SOURCES_MAX: usize = 128;
@@ -97,9 +112,9 @@ pub struct Fetch {
     /// [`Site::described`], and plan again.
     pub undescribed: Vec<String>,
     pub sources: Vec<Source>,
-    /// The statement with one more parameter for each carrier.
+    /// The statement with one more parameter for each carrier. It does not read those of a source that is in place.
     pub sql: String,
-    /// Quoted names of the tables that the statement updates or deletes from.
+    /// Quoted names of the targets of UPDATE, DELETE and MERGE. Without a snapshot, the router may have to lock them.
     pub changed: Vec<String>,
 }
 
@@ -109,6 +124,7 @@ pub struct Site<'a> {
     /// The number of the statement's own parameters.
     pub parameters: usize,
     /// The statement runs on shard 0 with the snapshot of the fetched rows, so it can read that shard's tables in place.
+    /// If false, these tables are fetched too, even if the statement runs on shard 0.
     pub sees_first_shard: bool,
     /// Names of the session's temporary relations.
     pub temporary: &'a BTreeSet<String>,
@@ -117,7 +133,8 @@ pub struct Site<'a> {
     /// The array type in which values of a type can move.
     pub array_of: &'a (dyn Fn(u32) -> Option<u32> + Sync),
     /// Where the rows of each source are. Empty before the fetch. If some rows were too many for a parameter, the router
-    /// plans again with this list.
+    /// stores them on the shards that run the statement, and plans again with this list. It does not fetch again, so the
+    /// new plan must have the same sources.
     pub stored: &'a [Stored],
 }
 
@@ -127,7 +144,8 @@ pub struct Site<'a> {
 pub struct FetchOptions {
     /// The router sets this after the shards have failed to compute an expression. Some statements get a cautious plan anyway.
     pub is_cautious: bool,
-    /// A sorted join may read only the first rows of a table, and this many more. [`Fetch::proof`] must then be checked.
+    /// If set, a sorted join may read only the first rows of a table: twice its LIMIT and OFFSET, and this many more.
+    /// [`Fetch::proof`] must then be checked.
     pub spare_rows: Option<usize>,
     /// The plan may have a [`Fetch::target`].
     pub target_drives: bool,
@@ -205,6 +223,7 @@ impl Fetch {
 
     /// The query for one shard, without drivers. Each of its rows has the index of a source, and one row of that source.
     /// `is_first`: the shard also returns the sources that are not sharded. `None` if it has nothing to return.
+    /// The router uses [`schedule::Schedule::query`] instead, even if there are no restrictions.
     pub fn query(&self, is_first: bool) -> Option<String> {
         let no_drivers = BTreeSet::new();
         let is_fetched_here = |source: &Source| (source.is_sharded || is_first) && !source.is_in_place;
@@ -215,6 +234,8 @@ impl Fetch {
 }
 
 /// Replaces views with their queries. `queries` has them by the views' names.
+///
+/// This is not a step of a fetch. It is here because it uses the `editor`.
 pub fn inline(text: &str, queries: &BTreeMap<String, String>) -> Result<String, SqlError> {
     let statement = read_one(text)?;
     let schema = Schema::default();

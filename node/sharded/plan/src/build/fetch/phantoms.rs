@@ -58,7 +58,7 @@ fn can_fail_in_conditions(bound: &Bound<'_>, query: QueryId) -> bool {
 /// partners of its other rows are then not fetched.
 fn leaves_rows_without_partners(sources: &[Source], driver: usize) -> bool {
     let table = &sources[driver];
-    // Two sources that restrict only each other lose no partners.
+    // `other` loses no partners if the table has no restrictions, or only those by `other` itself.
     let is_restricted_only_by =
         |other: usize| table.restrictions.iter().all(|restriction| restriction.drivers.iter().eq([&other]));
     let mut restricted = (0..sources.len()).filter(|other| sources[*other].drivers().contains(&driver));

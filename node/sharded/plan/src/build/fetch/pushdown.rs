@@ -1,6 +1,7 @@
 //! Finds the clauses of a query that the shards can apply when they read a table, so that fewer rows are fetched.
 //!
-//! The statement keeps these clauses, and applies them again to the fetched rows.
+//! The statement keeps these clauses, and applies them again to the fetched rows. Unlike a restriction, a pushdown needs no
+//! rows of other sources. Its LIMIT is only for a query on one table: the file `first_rows.rs` handles joins.
 
 use std::collections::HashMap;
 
@@ -31,7 +32,7 @@ pub(super) struct Pushdown {
     pub(super) applied: Vec<Node>,
     /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions. Otherwise empty.
     pub(super) first_rows: String,
-    /// GROUP BY, if equal rows count only once. Otherwise empty.
+    /// A GROUP BY that removes repeated rows for EXISTS or IN, or empty. It is not the query's own GROUP BY.
     pub(super) group_by: String,
     pub(super) guess: Guess,
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::source::{Guess, Source, union};
 
-/// The rows that are asked for in the first attempt, and in the second.
+/// The rows that are asked for in the first attempt, and how many more in the second. Both are for all shards together.
 const ROWS_PER_ATTEMPT: [usize; 2] = [256, 10_000];
 /// A driver with at most this many rows makes the sources that it restricts [`Guess::LookedUp`].
 const LOOKUP_ROWS_MAX: usize = 16;

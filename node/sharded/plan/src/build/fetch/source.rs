@@ -27,7 +27,7 @@ pub struct Source {
     pub(super) guess: Guess,
     /// Set if only the table's first rows are fetched, which may be too few.
     pub(super) cut: Option<Cut>,
-    /// If the statement changes the table: an expression for the version of a row.
+    /// Set only for the source that `target` adds: an expression for the version of a row.
     pub(super) version: Option<String>,
 }
 
@@ -63,7 +63,8 @@ pub(super) enum Guess {
 }
 
 impl Source {
-    /// The text that EXPLAIN shows for this source.
+    /// The text that EXPLAIN shows for this source. It omits the unneeded columns, and the restrictions that need a driver.
+    /// `tables` also compares this text to find mentions that can share a source.
     pub fn shown(&self) -> String {
         let needed = self.values.iter().filter(|value| !value.starts_with("CAST(NULL"));
         self.select(&needed.cloned().collect::<Vec<_>>().join(", "))

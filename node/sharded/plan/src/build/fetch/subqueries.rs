@@ -2,6 +2,8 @@
 //!
 //! Each shard computes the subquery from its own rows. In the statement, a query that merges these partial results takes the
 //! subquery's place. `route::local` proves that this is correct, and `build::merge` writes both queries.
+//!
+//! If the statement itself is a SELECT with FROM, it is tried first, like a subquery.
 
 use std::collections::HashMap;
 
