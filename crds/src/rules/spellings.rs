@@ -91,10 +91,22 @@ fn every_enum_field_is_read_in_any_case() {
 fn enum_values(schema: &Value) -> Vec<Value> {
     let own = schema["enum"].as_array().into_iter().flatten().cloned();
     let fields = schema["properties"].as_object().into_iter().flatten();
-    own.chain(
-        fields.flat_map(|(name, field)| enum_values(field).into_iter().map(move |it| json!({name: it}))),
-    )
-    .collect()
+    let with = |name: &str, value: Value| {
+        let mut object = required_only(schema);
+        object[name] = value;
+        object
+    };
+    own.chain(fields.flat_map(|(name, field)| enum_values(field).into_iter().map(move |it| with(name, it))))
+        .collect()
+}
+
+/// Required fields are objects or strings.
+fn required_only(schema: &Value) -> Value {
+    if schema["type"] != "object" {
+        return json!("text");
+    }
+    let names = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    names.map(|name| (name, required_only(&schema["properties"][name]))).collect()
 }
 
 #[test]
