@@ -1,7 +1,7 @@
 //! Gives a statement a second chance if it has failed in what the shards compute for it.
 //!
 //! The shards evaluate expressions for all their rows, also for those that one PostgreSQL would never look at. So an error
-//! about a value proves nothing. The rows are then fetched with a cautious plan ([`quartet_plan::Fetch::cautious`]), and
+//! about a value proves nothing. The rows are then fetched with a cautious plan ([`quartet_plan::FetchOptions::is_cautious`]), and
 //! PostgreSQL decides: if the error is real, it occurs again.
 
 use quartet_pgwire::SqlState;
