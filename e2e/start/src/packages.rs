@@ -28,8 +28,12 @@ const POSTGRES_EXTENSIONS: &[Program] = &[
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the tests of GaleraCluster that run as local processes.
-pub const GALERA: &[Program] =
-    &[("wsrep_sst_rsync", "mariadb-server"), ("mariadb-backup", "mariadb-backup"), ("unshare", "util-linux")];
+pub const GALERA: &[Program] = &[
+    ("wsrep_sst_rsync", "mariadb-server"),
+    ("mariadb-backup", "mariadb-backup"),
+    ("unshare", "util-linux"),
+    ("zstd", "zstd"),
+];
 /// MariaDB's own tests, whose DDL is replayed on a GaleraCluster.
 pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];
 /// For the tests of the chart's alerts.
