@@ -95,6 +95,8 @@ fn round_trips_do_not_grow_with_the_shards() {
     let pipeline = Request::Extended(vec![call("serial", serial, "11"); 500]);
     meter.assert_at_most(5, "", std::slice::from_ref(&pipeline));
     meter.assert_at_most(6, "", &[Request::Extended(vec![call("", serial, "11"); 500])]);
+    let given = call("", "INSERT INTO range2 (id, k) VALUES (0, $1)", "11");
+    meter.assert_at_most(2, "", &[Request::Extended(vec![given; 500])]);
     meter.assert_queries_at_most(4, "BEGIN; UPDATE hash1 SET v = v + 1", &["COMMIT"]);
     // Shards that join later get the savepoint.
     let late = "SELECT count(*) FROM hash1; COMMIT";

@@ -18,7 +18,7 @@ const SCHEMA: &str = "CREATE TYPE mood AS ENUM ('good', 'bad'); CREATE SEQUENCE 
     CREATE TABLE nums1 (id serial, k int)";
 
 /// Each has the name under which it is prepared. Some fail for some values, on shard 0 or on the row's shard.
-const STATEMENTS: [(&str, &str); 9] = [
+const STATEMENTS: [(&str, &str); 11] = [
     ("plain", "INSERT INTO range1 (k) VALUES ($1)"),
     ("returning", "INSERT INTO range1 (k, v) VALUES ($1, $1 + 1) RETURNING id, v, made = now()"),
     ("division", "INSERT INTO range1 (k, v) VALUES ($1, 100 / ($1 - 16)) RETURNING id"),
@@ -30,6 +30,8 @@ const STATEMENTS: [(&str, &str); 9] = [
     ),
     ("ignore", "INSERT INTO range2 (k) VALUES ($1) ON CONFLICT DO NOTHING"),
     ("identity", "INSERT INTO hash1 (v) VALUES ($1) RETURNING k"),
+    ("given", "INSERT INTO range2 (id, k) VALUES ($1, $1) ON CONFLICT (k) DO UPDATE SET v = 0 RETURNING id"),
+    ("update", "UPDATE range2 SET v = v + 1 WHERE k = $1 RETURNING id, v"),
     ("delete", "DELETE FROM range2 WHERE k = $1"),
 ];
 

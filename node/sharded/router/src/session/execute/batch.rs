@@ -249,9 +249,10 @@ impl Executor<'_> {
             Route::AllShards(_) | Route::Views => return None,
         };
 
-        // A change on shard 0 makes its values as safe as its rows.
-        let draws_for_own_rows = plan.effects == Effects::SEQUENCE && shard == 0 && !is_select(statement);
-        let has_no_effects = plan.effects == Effects::default() || draws_for_own_rows;
+        // A change on shard 0 makes its values as safe as its rows. One for another shard alone takes no value, although
+        // its table has a sequence.
+        let draws_at_most_for_own_rows = plan.effects == Effects::SEQUENCE && !is_select(statement);
+        let has_no_effects = plan.effects == Effects::default() || draws_at_most_for_own_rows;
         let has_space = !statement.adds_data() || self.context.check_space(&[shard]).is_ok();
 
         // A read is repeated if a migration changes its plan, and a batch cannot do that.
