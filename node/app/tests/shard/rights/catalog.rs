@@ -62,11 +62,14 @@ const GRANTED: &str = "SELECT privilege_type || ' ' || name FROM ( \
     WHERE relnamespace = 'quartet'::regnamespace \
     UNION ALL SELECT proname, coalesce(proacl, acldefault('f', proowner)) FROM pg_proc \
     WHERE pronamespace = 'quartet'::regnamespace AND prosecdef) AS objects (name, list), aclexplode(list) WHERE grantee = 0";
-/// Only the user that shows running queries and the role of monitors have predefined roles.
+/// Only the user that shows running queries and the role of monitors have predefined roles. So do the roles
+/// that work on a table which a monitor has given to `pg_signal_backend`.
 const TOO_POWERFUL: &str = "SELECT format('%s is in %s', member::regrole, roleid::regrole) FROM pg_auth_members \
     WHERE member >= 16384 AND roleid < 16384 \
     AND (pg_get_userbyid(member), pg_get_userbyid(roleid)) NOT IN (('quartet-console-activity', 'pg_read_all_stats'), \
     ('quartet monitor', 'pg_read_all_stats'), ('quartet monitor', 'pg_signal_backend')) \
+    AND NOT (pg_get_userbyid(member) ~ '^quartet (guard|move) ' AND pg_get_userbyid(roleid) = 'pg_signal_backend' \
+    AND roleid IN (SELECT relowner FROM pg_class)) \
     UNION ALL SELECT rolname || ' is a superuser' FROM pg_roles WHERE rolsuper AND rolname <> 'quartet'";
 
 /// All that the lists above do not allow.
