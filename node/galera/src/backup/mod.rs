@@ -26,6 +26,7 @@ use crate::options::Options;
 use crate::server::config::SST_USER;
 use crate::server::installed::{Version, VersionError};
 use crate::server::status::Status;
+use crate::server::table_names::{OPTION, TableNames};
 use crate::server::{CONFIG, Children};
 use crate::unreplicated::Unreplicated;
 use crate::unreplicated::origin::Origin;
@@ -67,6 +68,8 @@ struct Details {
     /// The size of the stream, if the backup is compressed.
     #[serde(default, rename = "uncompressedBytes", skip_serializing_if = "Option::is_none")]
     uncompressed_bytes: Option<u64>,
+    #[serde(default)]
+    table_names: TableNames,
 }
 
 #[async_trait]
@@ -107,11 +110,12 @@ impl Source for Databases {
                 completed.inspect_err(|error| tracing::warn!(%error, "the backup has no restore point")).ok();
         }
         let sequences = self.members.all_reservations().await;
-        Ok(json!(Details { version, position, point, origin, sequences, uncompressed_bytes }))
+        let table_names = volume.table_names().map_err(|error| failed(&error))?;
+        Ok(json!(Details { version, position, point, origin, sequences, uncompressed_bytes, table_names }))
     }
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {
-        let details = details(backup.manifest(), *self.version.as_ref().map_err(failed)?)?;
+        let details = details(backup.manifest(), *self.version.as_ref().map_err(failed)?, &self.options)?;
         let name = &backup.manifest().summary.name;
         match (details.point, wanted.time) {
             (None, None) => Ok(None),
@@ -173,8 +177,14 @@ impl Databases {
 }
 
 /// Fails unless this server can restore the backup. Only the same series can apply its redo log.
-fn details(manifest: &Manifest, server: Version) -> Result<Details, Error> {
+fn details(manifest: &Manifest, server: Version, options: &Options) -> Result<Details, Error> {
     let details: Details = manifest.details()?;
+    if details.table_names != TableNames::configured(&options.server_config) {
+        return Err(Error::new(format!(
+            "{} needs {OPTION} = {}: delete this resource and its volumes, and create it with that line in spec.config",
+            manifest.summary.name, details.table_names
+        )));
+    }
     if details.version == server.to_string() {
         return Ok(details);
     }

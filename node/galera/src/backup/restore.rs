@@ -35,7 +35,7 @@ pub(crate) async fn restore(
     let attempt = |backup: Reader, chosen: Chosen| async move {
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
         let Details { version, position, point, sequences, uncompressed_bytes, .. } =
-            details(backup.manifest(), version)?;
+            details(backup.manifest(), version, options)?;
         let mut reserved = Reservations::default();
         reserved.add(sequences);
         tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");

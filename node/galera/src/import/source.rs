@@ -89,7 +89,8 @@ pub(super) async fn size(source: &mut Conn) -> Result<(u64, u64), Error> {
 
 /// One sentence for each obstacle. `names`: those of this cluster.
 pub(super) async fn obstacles(source: &mut Conn, names: TableNames) -> Result<Vec<String>, Error> {
-    let mut found = Vec::from_iter(other_table_names(source, names).await?);
+    let mut found = Vec::new();
+    found.extend(other_table_names(source, names).await?);
     if source.query_first(SETTINGS).await? != Some(true) {
         found.push(
             "The source needs log_bin and binlog_format = ROW. Its clients must reconnect after a change."
