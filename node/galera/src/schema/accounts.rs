@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use super::LIMIT;
 use super::statement::{identifier, password_hash, pattern};
-use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, UNLOGGED, disconnect, within};
+use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, UNLOGGED, UNLOGGED_EVERYWHERE, disconnect, within};
 
 /// Without `EXECUTE`, no function runs as this account. `TRIGGER` and `EVENT` show those objects. With
 /// `CONNECTION ADMIN`, limits for users and their `init_connect` do not apply.
@@ -98,7 +98,7 @@ impl<'a> Account<'a> {
             vec![UNLOGGED.to_owned(), format!("CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK")];
         statements.extend(self.grants());
         statements.push(format!(
-            "ALTER USER {name} IDENTIFIED BY PASSWORD '{hash}' ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
+            "{UNLOGGED_EVERYWHERE} ALTER USER {name} IDENTIFIED BY PASSWORD '{hash}' ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
         ));
         execute_all(sql, &statements).await
     }

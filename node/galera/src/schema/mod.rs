@@ -30,7 +30,7 @@ use quartet_client::rights::ExtraRights;
 use uuid::Uuid;
 
 use crate::inputs::{Inputs, Password};
-use crate::server::sql::{Sql, SqlError, UNLOGGED, disconnect, within};
+use crate::server::sql::{Sql, SqlError, UNLOGGED, UNLOGGED_EVERYWHERE, disconnect, within};
 use accounts::Account;
 use control::{Catalog, Control};
 use initial::{Outcome, initialise};
@@ -323,7 +323,7 @@ impl Session {
             None => Some(format!("CREATE USER IF NOT EXISTS {name} IDENTIFIED BY PASSWORD '{hash}'")),
         };
         if let Some(change) = change
-            && !self.execute(&field, change).await?
+            && !self.execute(&field, format!("{UNLOGGED_EVERYWHERE} {change}")).await?
         {
             return Ok(());
         }

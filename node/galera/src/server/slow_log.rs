@@ -28,7 +28,7 @@ const HASH_DIGITS: usize = 40;
 
 /// The lines of my.cnf. The user's lines come later, and override them.
 ///
-/// The manager's own sessions are not logged. But other members repeat its statements on accounts, which have hashes.
+/// An import and a restore repeat the statements of another server, which can have passwords.
 pub(crate) fn config(run: &Path) -> String {
     format!("slow_query_log_file = {}\nlog_slow_slave_statements = OFF\n", path(run).display())
 }
@@ -64,7 +64,7 @@ fn open_pipe(_: &Path) -> io::Result<File> {
 
 /// Uses threads of its own, because both can block for ever, and tokio would wait for them at the exit.
 fn copy(from: impl Read + Send + 'static, to: impl Write + Send + 'static) -> io::Result<()> {
-    let (queue, queued) = sync_channel(ENTRIES_MAX);
+    let (queue, waiting) = sync_channel(ENTRIES_MAX);
     let dropped = Arc::new(AtomicU64::new(0));
     let to_report = Arc::clone(&dropped);
 
@@ -78,7 +78,7 @@ fn copy(from: impl Read + Send + 'static, to: impl Write + Send + 'static) -> io
             tracing::error!(%error, "cannot read the slow log");
         }
     })?;
-    thread::Builder::new().spawn(move || write(&queued, &to_report, to))?;
+    thread::Builder::new().spawn(move || write(&waiting, &to_report, to))?;
     Ok(())
 }
 
@@ -103,8 +103,8 @@ fn read(from: impl Read, mut take: impl FnMut(Entry)) -> io::Result<()> {
     Ok(())
 }
 
-fn write(queued: &Receiver<Entry>, dropped: &AtomicU64, mut to: impl Write) {
-    for entry in queued {
+fn write(waiting: &Receiver<Entry>, dropped: &AtomicU64, mut to: impl Write) {
+    for entry in waiting {
         let line = entry.line(dropped.swap(0, Ordering::Relaxed));
         if to.write_all(line.as_bytes()).is_err() {
             dropped.fetch_add(1, Ordering::Relaxed);
@@ -152,7 +152,7 @@ impl Entry {
     }
 }
 
-/// For users who have the statements of other members logged.
+/// A member of an earlier release does not keep its statements on accounts out of this log.
 fn without_hashes(text: &str) -> String {
     let mut parts = text.split('*');
     let mut shown = parts.next().unwrap_or_default().to_owned();
