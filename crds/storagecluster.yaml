@@ -104,6 +104,14 @@ spec:
                 description: Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
                 nullable: true
                 properties:
+                  compression:
+                    description: 'GaleraCluster: how new backups are compressed. Default: `none`. One of none, zstd, in any case.'
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of none, zstd'
+                      rule: self.lowerAscii() in ['none', 'zstd']
                   keep:
                     default: 7
                     description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
@@ -111,13 +119,36 @@ spec:
                     maximum: 200.0
                     minimum: 1.0
                     type: integer
+                  keepFor:
+                    description: Besides `keep`, keeps all that a restore to any time within this period needs, such as `30d` or `720h`.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
+                      rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
                   s3:
                     description: A place in an S3 bucket.
                     properties:
+                      addressing:
+                        description: 'Whether requests name the bucket in their path, or before the endpoint''s host name. Default: `path`. One of path, virtualHost, in any case.'
+                        maxLength: 32
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'Unsupported value: must be one of path, virtualHost'
+                          rule: self.lowerAscii() in ['path', 'virtualhost']
                       bucket:
                         description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
+                        type: string
+                      kmsKeyId:
+                        description: 'With `aws:kms`: the ID, alias or ARN of the key. Default: the provider''s key.'
+                        maxLength: 2048
+                        minLength: 1
+                        nullable: true
                         type: string
                       prefix:
                         description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
@@ -136,6 +167,14 @@ spec:
                         required:
                         - name
                         type: object
+                      serverSideEncryption:
+                        description: Each upload asks the bucket for this encryption, with the header `x-amz-server-side-encryption`. One of AES256, aws:kms, in any case.
+                        maxLength: 32
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'Unsupported value: must be one of AES256, aws:kms'
+                          rule: self.lowerAscii() in ['aes256', 'aws:kms']
                     required:
                     - bucket
                     type: object
@@ -646,6 +685,14 @@ spec:
                   s3:
                     description: A place in an S3 bucket.
                     properties:
+                      addressing:
+                        description: 'Whether requests name the bucket in their path, or before the endpoint''s host name. Default: `path`. One of path, virtualHost, in any case.'
+                        maxLength: 32
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'Unsupported value: must be one of path, virtualHost'
+                          rule: self.lowerAscii() in ['path', 'virtualhost']
                       bucket:
                         description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
@@ -1498,7 +1545,9 @@ spec:
                     - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
                       rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                   storageClassName:
-                    description: 'StorageClass of the volumes. Default: the cluster''s default class. Immutable once there are volumes.'
+                    description: |-
+                      StorageClass of the volumes. Default: the cluster's default class. A change applies to new claims:
+                      `kubectl quartet replace-volume` moves a member to it.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1614,7 +1663,7 @@ spec:
             nullable: true
             properties:
               backups:
-                description: The backups that can be restored, newest first.
+                description: The backups that can be restored, newest first. Of more than 1,000, the newest ones and the oldest.
                 items:
                   properties:
                     bytes:
@@ -2032,8 +2081,6 @@ spec:
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed (1GB is less than 1Gi)'
           rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))
-        - message: storage.storageClassName is immutable
-          rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true
     storage: true
     subresources:

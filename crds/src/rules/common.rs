@@ -32,10 +32,11 @@ fn a_volume_grows_but_never_shrinks() {
 
 #[test]
 fn the_storage_class_can_change() {
-    let class = |class: &str| json!({"storage": {"storageClassName": class}});
+    let class = |class: &str| json!({"storage": {"size": "1Gi", "storageClassName": class}});
+    let default = || json!({"storage": {"size": "1Gi"}});
     for kind in KINDS {
         for (new, old) in
-            [(class("fast"), class("slow")), (class("fast"), json!({})), (json!({}), class("fast"))]
+            [(class("fast"), class("slow")), (class("fast"), default()), (default(), class("fast"))]
         {
             kind.accepts_update(&new, &old);
         }
