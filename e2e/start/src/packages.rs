@@ -33,6 +33,7 @@ pub const GALERA: &[Program] = &[
     ("mariadb-backup", "mariadb-backup"),
     ("unshare", "util-linux"),
     ("zstd", "zstd"),
+    ("jq", "jq"),
 ];
 /// MariaDB's own tests, whose DDL is replayed on a GaleraCluster.
 pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];

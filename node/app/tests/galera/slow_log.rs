@@ -27,12 +27,8 @@ async fn no_member_logs_a_password_or_a_hash() {
     let target = server.target(KIND, "shop-1");
     bucket::set_target(cluster.folder(), &target);
 
-    // The second member uses the table, where nothing is hidden later. The third logs what it repeats for the others.
-    let configs = [
-        ALL,
-        "slow_query_log = ON\nlong_query_time = 0\nlog_output = FILE,TABLE",
-        "slow_query_log = ON\nlong_query_time = 0\nlog_slow_slave_statements = ON",
-    ];
+    // The second member uses the table, where nothing is hidden later.
+    let configs = [ALL, "slow_query_log = ON\nlong_query_time = 0\nlog_output = FILE,TABLE", ALL];
     let setup = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY); \
         CREATE USER copier IDENTIFIED BY 'source-secret'; GRANT ALL ON *.* TO copier";
     source.connect().await.query_drop(setup).await.unwrap();
@@ -76,7 +72,8 @@ async fn no_member_logs_a_password_or_a_hash() {
         for secret in &secrets {
             assert!(!logged.contains(secret), "member {member} logs {secret}");
         }
-        assert_eq!(logged.contains("*hidden"), member == 2, "member {member}");
+        assert!(!logged.contains("IDENTIFIED"), "member {member} logs a statement with a password");
+        assert_eq!(logged.contains("GRANT SET USER"), member > 0, "the appliers log DDL");
 
         let files = std::fs::read_dir(cluster.data(member)).unwrap().map(|it| it.unwrap().file_name());
         assert_eq!(files.filter(|name| name.to_string_lossy().contains("slow")).count(), 0);
