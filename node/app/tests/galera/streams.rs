@@ -123,6 +123,11 @@ async fn debezium_continues_on_another_member() {
             if round > 0 {
                 fail_to_replace(&cluster, round - 1, false).await;
             }
+            if round == 2 {
+                // The log has the manager's statement for that, which Debezium must be able to read.
+                cluster.write("app", &format!("password-{rows}"));
+                cluster.limit_users(&[("cdc", false, true)]).await;
+            }
             insert(&cluster, 1, &mut rows).await;
             let look = async || {
                 assert!(consumer.runs(), "{}", consumer.output());
