@@ -50,7 +50,7 @@ impl<T> Writes<T> {
                         last = Instant::now();
                     }
                     Err(error) => {
-                        ensure!(last.elapsed() < OUTAGE_MAX, "{} is not filled: {error:#}", self.kind)
+                        ensure!(last.elapsed() < OUTAGE_MAX, "{} is not filled: {error:#}", self.kind);
                     }
                 }
             }
