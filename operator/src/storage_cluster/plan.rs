@@ -56,9 +56,10 @@ pub(super) fn next(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs:
 /// The leader is told about the members beside any other step: that step may be waiting for copies to move.
 fn step(wanted: u16, view: &ClusterView<'_>, seen: &Observed) -> Plan<Call> {
     let mut step = raft::step(view).map_calls(Call::Raft);
-    let only_waits = matches!(step.reason, Reason::Settled | Reason::MembersUnready) && !step.has_steps();
-    if wanted < view.desired.members && only_waits {
-        step = Plan::wait(Reason::Shrinking, emptying(wanted, view)).after(WAITING);
+    let only_waits = step.reason == Reason::MembersUnready && !step.has_steps();
+    if wanted < view.desired.members && (only_waits || step.reason == Reason::Settled) {
+        // The record closes an earlier operation.
+        step = Plan::wait(Reason::Shrinking, emptying(wanted, view)).after(WAITING).recording(step.record);
     }
     if let Some(call) = layout::arrange(view, wanted, seen) {
         step.calls.push(call);

@@ -59,6 +59,21 @@ fn a_learner_is_replaced_and_restarted_like_a_voter() {
 }
 
 #[test]
+fn the_end_of_a_replacement_does_not_make_a_shrinking_cluster_ready() {
+    let mut cluster = cluster().scaled(5).settled().wiped(1).later();
+    cluster.until(Reason::ReplacingMember);
+    cluster.rounds(1);
+    cluster.scale(3);
+
+    for round in 0..100 {
+        let plan = cluster.reconcile(usize::MAX);
+        assert!(plan.reason != Reason::Settled || cluster.pods.len() == 3, "round {round}: {plan}");
+        cluster.tick();
+    }
+    assert!(cluster.settled().is_of(3));
+}
+
+#[test]
 fn seven_voters_become_five_after_the_upgrade() {
     let mut cluster = old(7).wiped(5).settled();
     assert!(cluster.is_settled() && voters(&cluster) == 7);
