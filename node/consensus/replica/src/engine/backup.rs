@@ -110,7 +110,8 @@ impl<S: StateMachine> Engine<S> {
         self.check_is_empty()?;
         let loaded = self.loaded.entry(group).or_insert_with(|| Loaded::new(group));
         if is_first {
-            (loaded.packs, loaded.saved) = (Vec::new(), None);
+            loaded.packs = Vec::new();
+            loaded.saved = None;
             loaded.files.remove_unused(&mut self.outbox);
         }
         if self.short_of_space {
@@ -130,17 +131,23 @@ impl<S: StateMachine> Engine<S> {
     /// Keeps the state in memory until the cluster is created.
     pub(super) fn load(&mut self, group: GroupId, saved: SavedGroup, time_us: u64) -> Result<(), String> {
         self.check_is_empty()?;
-        let (SavedGroup { head, state, .. }, mut machine) = (saved, (self.make)(group));
+
+        let SavedGroup { head, state, .. } = saved;
+        let mut machine = (self.make)(group);
         machine.restore_backup(state, time_us).map_err(|corrupt| corrupt.to_string())?;
+
         let others = self.loaded.iter().filter(|(other, _)| **other != group);
-        let others: usize = others.filter_map(|(_, it)| it.saved.as_ref()).map(|it| it.state.len()).sum();
+        let others: usize =
+            others.filter_map(|(_, other)| other.saved.as_ref()).map(|other| other.state.len()).sum();
         let loaded = self.loaded.entry(group).or_insert_with(|| Loaded::new(group));
         if let Some(blobs) = machine.blobs_mut() {
             blobs.find(&loaded.packs, None).map_err(|corrupt| corrupt.to_string())?;
         }
+
         let at = At { index: Index(head.index), time: LogTime(head.time_ms) };
         let waits: Vec<Index> = head.waits.iter().copied().map(Index).collect();
         machine.abandon(at, &waits, &mut Settled::default());
+
         let state = machine.snapshot();
         if self.space.is_some_and(|space| !space.fits((others + state.len()) as u64, 0)) {
             return Err(NO_ROOM.into());
@@ -159,6 +166,7 @@ impl<S: StateMachine> Engine<S> {
         if !complete.map(|(group, _)| *group).eq((0..self.settings.groups).map(GroupId)) {
             return Err(WAITS_FOR_BACKUP.into());
         }
+
         let mut once = Once::default();
         once.keep_members(&configuration.members());
         let first = |SavedGroup { head, state, .. }| {

@@ -1,19 +1,25 @@
 //! One Raft group of this member: the Raft core, the state machine, and the code that connects them.
+//!
+//! [`propose`] puts commands into the log, and [`apply`] passes committed ones to the state machine.
+//! [`Group::apply_effects`] does what Raft asks for after each step.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod apply;
+mod propose;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_raft::{
-    Effects, Entry, Index, Input, LogTime, MemberId, Payload, Proposal, Raft, ReadId, Refusal, Role, Term,
+    Effects, Entry, Index, Input, LogTime, MemberId, Proposal, Raft, ReadId, Refusal, Role, Term,
 };
 
 use super::EngineSettings;
 use super::broken::BrokenRule;
 use super::clock::LogClock;
-use super::envelope::{Envelope, Session};
-use super::once::{Begin, Once};
+use super::envelope::Session;
+use super::once::Once;
 use super::orphans::Orphans;
 use super::outbox::Outbox;
 use super::packs::{Packs, files_of};
@@ -22,7 +28,7 @@ use super::state::{OwnSnapshot, Saved, Skipped, State};
 use super::transfer::Outgoing;
 use crate::GroupId;
 use crate::blobs::Reply;
-use crate::state_machine::{At, CorruptSnapshot, Settled, StateMachine};
+use crate::state_machine::{CorruptSnapshot, StateMachine};
 use crate::store::{OpenedGroup, Record};
 use crate::wire::{Failure, PeerMessage};
 
@@ -58,8 +64,9 @@ pub(super) struct Group<S> {
     pub(super) log_bytes: u64,
     /// Size of the entries that are not applied yet. Includes replaced ones until the whole log is applied.
     pub(super) unapplied_bytes: u64,
-    /// The term of the last entry, and the value that this had before.
+    /// The term of the last entry.
     last_term: Term,
+    /// The value of `last_term` before its last change.
     pub(super) previous_term: Term,
     /// The snapshot on disk.
     pub(super) saved: Saved,
@@ -71,17 +78,21 @@ pub(super) struct Group<S> {
     /// The last index of the newest snapshot that was sent to the disk, whether taken here or received. An older one
     /// must not follow: it would replace the newer one without the log that belongs to it.
     pub(super) snapshot_submitted: Index,
+    /// Commands for the next proposal.
     pub(super) commands: Vec<PendingCommand>,
     /// Size of `commands`.
     pub(super) admitted_bytes: u64,
     pub(super) orphans: Orphans,
+    /// Queries for the next read confirmation.
     pub(super) queries: Vec<(Requester, Bytes)>,
     next_read: u64,
     /// Queries that wait for a read confirmation.
     reads: BTreeMap<ReadId, Vec<(Requester, Bytes)>>,
     /// Since when the group has had no known leader.
     pub(super) leaderless_since: Option<Duration>,
+    /// Snapshots that are being sent, by their receiver.
     pub(super) outgoing: BTreeMap<MemberId, Outgoing>,
+    /// The snapshot that is being received.
     pub(super) incoming: Option<Incoming>,
     /// The state of received snapshots that are being written, by their last index.
     pub(super) received: BTreeMap<Index, State<S>>,
@@ -110,13 +121,18 @@ impl<S: StateMachine> Group<S> {
         } else {
             State { once: Once::default(), machine }
         };
-        state.machine.blobs_mut().map_or(Ok(()), |blobs| blobs.find(&opened.packs, None))?;
+
+        if let Some(blobs) = state.machine.blobs_mut() {
+            blobs.find(&opened.packs, None)?;
+        }
         let mut packs = Packs::new(id, &opened.packs);
         packs.saved(files_of(&state.machine));
+
         let raft_settings = settings.raft_of(id);
         let unapplied_bytes = entry_bytes(&opened.recovered.entries);
         let saved = Saved { snapshot_bytes, state_bytes: state.bytes() };
         let raft = Raft::new(member, raft_settings, opened.recovered);
+
         Ok(Self {
             id,
             settings,
@@ -166,10 +182,12 @@ impl<S: StateMachine> Group<S> {
         Ok(())
     }
 
+    /// Puts the records and messages of a Raft step into the outbox, applies committed entries, and answers queries.
     pub(super) fn apply_effects(&mut self, now: Duration, effects: Effects, out: &mut Outbox) {
         if self.raft.last().term != self.last_term {
             self.previous_term = std::mem::replace(&mut self.last_term, self.raft.last().term);
         }
+
         if let Some(state) = effects.hard_state {
             out.records.push(Record::HardState { group: self.id, state });
         }
@@ -178,33 +196,32 @@ impl<S: StateMachine> Group<S> {
             out.positions.push((self.id, last.position()));
             out.records.push(Record::Entries { group: self.id, entries: effects.append });
         }
+
         let framed = |(to, message)| (to, PeerMessage::Raft { group: self.id, message });
         out.send.extend(effects.send.into_iter().map(framed));
         out.send_durable.extend(effects.send_durable.into_iter().map(framed));
+
         if let Some(standing) = effects.standing {
             self.update_role(now, standing.role == Role::Leader, standing.leader.is_some());
             out.stood.push(self.id);
         }
+
         for entry in effects.apply {
             self.apply(entry, out);
         }
         if self.applied == self.raft.last().index {
             self.unapplied_bytes = 0;
         }
+
         // All entries up to the read index are applied by now.
         let time = self.read_clock(now);
         for (read, _) in effects.reads {
-            for (requester, query) in self.reads.remove(&read).unwrap_or_default() {
-                let applied = self.answer_applied(now, &query).map(Reply::Ready);
-                let query = || self.machine.attach(self.machine.query(time, &query));
-                out.reply(requester, applied.unwrap_or_else(query));
-            }
+            self.answer_queries(now, time, read, out);
         }
         for read in effects.lost_reads {
-            for (requester, _) in self.reads.remove(&read).unwrap_or_default() {
-                out.replies.push((requester, Err(Failure::Unavailable)));
-            }
+            self.refuse_queries(read, out);
         }
+
         for to in effects.snapshots {
             self.begin_transfer(to, out);
         }
@@ -218,85 +235,22 @@ impl<S: StateMachine> Group<S> {
             self.outgoing.clear();
             self.orphans = Orphans::default();
         } else if self.clock.is_none() {
-            self.orphans.takeover = self.machine.cancels_waits().then(|| self.raft.last().index);
-            let own = self.settings.breaks(BrokenRule::StampByOwnClock);
-            let last = if own { LogTime(now.as_secs() * 1000) } else { self.raft.last_time() };
-            self.proposed_time = last;
-            let step_max = if self.settings.breaks(BrokenRule::LeapInTime) {
-                Duration::MAX
-            } else {
-                self.settings.time_step_max
-            };
-            self.clock = Some(LogClock::starting_at(last, now, step_max));
+            self.start_leading(now);
         }
-        self.leaderless_since = match (leader_known, self.leaderless_since) {
-            (true, _) => None,
-            (false, since) => Some(since.unwrap_or(now)),
-        };
+
+        self.leaderless_since = if leader_known { None } else { Some(self.leaderless_since.unwrap_or(now)) };
     }
 
-    pub(super) fn apply(&mut self, entry: Entry, out: &mut Outbox) {
-        let at = At { index: entry.index, time: entry.time };
-        self.applied = entry.index;
-        self.applied_time = entry.time;
-        self.log_bytes += entry.size_bytes() as u64;
-        self.unapplied_bytes = self.unapplied_bytes.saturating_sub(entry.size_bytes() as u64);
-        self.once.remove_expired_keys(at.time);
-        let mut settled = Settled::default();
-        self.machine.advance(at, &mut settled);
-        match entry.payload {
-            Payload::Empty => {}
-            Payload::Configuration(configuration) => self.once.keep_members(&configuration.members()),
-            Payload::Command(data) => self.apply_command(at, data, &mut settled, out),
-        }
-        let abandoned = self.once.abandoned(at.time);
-        if !abandoned.is_empty() {
-            self.machine.abandon(at, &abandoned, &mut settled);
-        }
-        let lifetime_ms = u64::try_from(self.settings.key_lifetime.as_millis()).unwrap_or(u64::MAX);
-        for (ticket, answer) in settled.0 {
-            for session in self.once.settle(at, ticket, &answer, lifetime_ms) {
-                out.settled.push((self.id, session, Ok(answer.body.clone())));
-            }
-        }
-    }
+    /// Continues replicated time from the last entry of the log.
+    fn start_leading(&mut self, now: Duration) {
+        self.orphans.takeover = self.machine.cancels_waits().then(|| self.raft.last().index);
 
-    /// Empty commands only advance the time.
-    fn apply_command(&mut self, at: At, data: Bytes, settled: &mut Settled, out: &mut Outbox) {
-        if data.is_empty() {
-            return;
-        }
-        let Some(mut envelope) = Envelope::decode(data) else {
-            return;
-        };
-        let keys_max = self.keys_max();
-        // Leaders up to version 0.2 logged such commands although the table of keys was full. All members must apply
-        // them as that version did.
-        if let Some(key) = &envelope.key
-            && !self.once.has_room_for(at.time, key, keys_max)
-            && !self.machine.may_grow(&envelope.command)
-        {
-            envelope.key = None;
-        }
-        let begin = self.once.begin(at, &envelope, keys_max);
-        self.once.extend_session(&envelope.session, after(at.time, self.settings.session_timeout));
-        match begin {
-            Begin::Apply => self.machine.apply(at, &envelope.command, settled),
-            known if self.settings.breaks(BrokenRule::ApplyAgain) => {
-                self.machine.apply(at, &envelope.command, settled);
-                if let Begin::Known(outcome) = known {
-                    out.settled.push((self.id, envelope.session, outcome));
-                }
-            }
-            Begin::Known(outcome) => out.settled.push((self.id, envelope.session, outcome)),
-            Begin::Pending | Begin::Stale => {}
-        }
-    }
-
-    /// Adds an admitted command to the next proposal.
-    pub(super) fn enqueue(&mut self, command: PendingCommand) {
-        self.admitted_bytes += command.entry.len() as u64;
-        self.commands.push(command);
+        let uses_own_clock = self.settings.breaks(BrokenRule::StampByOwnClock);
+        let last_time = if uses_own_clock { LogTime(now.as_secs() * 1000) } else { self.raft.last_time() };
+        let may_leap = self.settings.breaks(BrokenRule::LeapInTime);
+        let step_max = if may_leap { Duration::MAX } else { self.settings.time_step_max };
+        self.proposed_time = last_time;
+        self.clock = Some(LogClock::starting_at(last_time, now, step_max));
     }
 
     /// Passes all new commands and queries to the Raft core, in one step each.
@@ -305,74 +259,37 @@ impl<S: StateMachine> Group<S> {
         self.start_read(now, out);
     }
 
-    fn propose(&mut self, now: Duration, out: &mut Outbox) {
-        if self.orphans.takeover.is_some() || now < self.paused_until {
-            // They will be proposed even if their requests time out first.
-            out.proposed.extend(self.commands.iter().map(|command| command.session));
-            return;
-        }
-        self.admitted_bytes = 0;
-        let members = self.raft.configuration();
-        // Commands of removed members are refused here. In the log, after the configuration that removes the member,
-        // they would be ignored and never answered.
-        let (commands, removed): (Vec<_>, Vec<_>) = std::mem::take(&mut self.commands)
-            .into_iter()
-            .partition(|command| members.contains(command.session.member));
-        out.replies.extend(removed.into_iter().map(|command| (command.requester, Err(Failure::NotMember))));
-        let time = self.read_clock(now);
-        let commands = self.skip_waiting(commands, time, out);
-        if commands.is_empty() {
-            return;
-        }
-        let proposal = |command: &PendingCommand| Proposal { time, data: command.entry.clone() };
-        let proposals = commands.iter().map(proposal).collect();
-        match self.step(now, Input::Propose(proposals), out) {
-            Ok(()) => {
-                self.proposed_time = time;
-                out.proposed.extend(commands.iter().map(|command| command.session));
-            }
-            Err(refusal) => {
-                let failure = match refusal {
-                    Refusal::Full => Failure::Full,
-                    _ => Failure::Unavailable,
-                };
-                out.replies.extend(commands.into_iter().map(|command| (command.requester, Err(failure))));
-            }
-        }
-    }
-
-    /// Removes commands that already wait in the state machine. Members resend them periodically. One resend per member
-    /// is logged now and then, to show that the member is still running.
-    fn skip_waiting(
-        &self,
-        commands: Vec<PendingCommand>,
-        time: LogTime,
-        out: &mut Outbox,
-    ) -> Vec<PendingCommand> {
-        let soon = after(time, self.settings.session_timeout * 3 / 4);
-        let mut resent = BTreeSet::new();
-        let (waiting, commands): (Vec<_>, Vec<_>) = commands.into_iter().partition(|command| {
-            let session = &command.session;
-            self.once.is_waiting(session)
-                && (self.once.lasts_until(session, soon) || !resent.insert(session.member))
-        });
-        out.proposed.extend(waiting.iter().map(|command| command.session));
-        commands
-    }
-
+    /// Asks Raft to confirm the leadership, once for all new queries.
     fn start_read(&mut self, now: Duration, out: &mut Outbox) {
         if self.queries.is_empty() {
             return;
         }
+
         let queries = std::mem::take(&mut self.queries);
         let read = ReadId(self.next_read);
         self.next_read += 1;
+
         // Inserted before the step, because a single voter is confirmed within it.
         self.reads.insert(read, queries);
         if self.step(now, Input::Read(read), out).is_err() {
-            for (requester, _) in self.reads.remove(&read).unwrap_or_default() {
-                out.replies.push((requester, Err(Failure::Unavailable)));
-            }
+            self.refuse_queries(read, out);
+        }
+    }
+
+    /// Answers the queries that waited for the confirmation `read`.
+    fn answer_queries(&mut self, now: Duration, time: LogTime, read: ReadId, out: &mut Outbox) {
+        for (requester, query) in self.reads.remove(&read).unwrap_or_default() {
+            let reply = match self.answer_applied(now, &query) {
+                Some(applied) => Reply::Ready(applied),
+                None => self.machine.attach(self.machine.query(time, &query)),
+            };
+            out.reply(requester, reply);
+        }
+    }
+
+    fn refuse_queries(&mut self, read: ReadId, out: &mut Outbox) {
+        for (requester, _) in self.reads.remove(&read).unwrap_or_default() {
+            out.replies.push((requester, Err(Failure::Unavailable)));
         }
     }
 
@@ -382,13 +299,18 @@ impl<S: StateMachine> Group<S> {
         let _ = self.step(now, Input::StepDown, out);
     }
 
-    /// Runs a Raft tick. The leader also advances replicated time if something waits for it. `is_full`: commands were
-    /// refused for lack of room, which expired keys and IDs give back only when time advances.
+    /// Runs a Raft tick. `is_full`: commands were refused for lack of room since the last tick.
     pub(super) fn tick(&mut self, now: Duration, is_full: bool, out: &mut Outbox) {
         // Never refused.
         let _ = self.step(now, Input::Tick, out);
         self.retry_skipped_snapshot(out);
         self.tidy_packs(out);
+        self.advance_time(now, is_full, out);
+    }
+
+    /// The leader proposes an empty command if something waits for replicated time.
+    fn advance_time(&mut self, now: Duration, is_full: bool, out: &mut Outbox) {
+        // Expired keys and IDs give their room back only when time advances.
         let may_free = is_full && self.size().bytes() > 0;
         let Some(deadline) = self.machine.deadline().or(may_free.then_some(LogTime(u64::MAX))) else {
             self.read_clock(now);
@@ -397,9 +319,11 @@ impl<S: StateMachine> Group<S> {
         if !self.leads() {
             return;
         }
+
         let time = self.read_clock(now);
-        let due = deadline <= time && self.proposed_time < deadline;
-        if (due || time.0 >= self.proposed_time.0 + TIME_COMMIT_MS) && now >= self.paused_until {
+        let has_reached_deadline = deadline <= time && self.proposed_time < deadline;
+        let is_due = has_reached_deadline || time.0 >= self.proposed_time.0 + TIME_COMMIT_MS;
+        if is_due && now >= self.paused_until {
             let proposal = Proposal { time, data: Bytes::new() };
             if self.step(now, Input::Propose(vec![proposal]), out).is_ok() {
                 self.proposed_time = time;
@@ -407,6 +331,7 @@ impl<S: StateMachine> Group<S> {
         }
     }
 
+    /// The current replicated time. It advances only while this member leads.
     fn read_clock(&mut self, now: Duration) -> LogTime {
         self.clock.as_mut().map_or(self.proposed_time, |clock| clock.read(now))
     }

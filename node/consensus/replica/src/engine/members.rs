@@ -29,6 +29,7 @@ enum Stage {
 }
 
 impl<S: StateMachine> Engine<S> {
+    /// Runs a member command. One that must be on disk first returns early, and is answered after the sync.
     pub(super) fn command(&mut self, now: Duration, id: RequestId, command: MemberCommand) {
         let result = match command {
             MemberCommand::LoadPack { group, pack, is_first } => {
@@ -60,6 +61,7 @@ impl<S: StateMachine> Engine<S> {
                 self.check_cluster(cluster).map(|()| self.hand_over(now, &except))
             }
         };
+
         self.command_results.push((id, result));
     }
 
@@ -71,7 +73,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// None: the command is answered when the data is on disk.
+    /// Creates a cluster with these members. None: the command is answered when the data is on disk.
     fn found(
         &mut self,
         now: Duration,
@@ -88,6 +90,7 @@ impl<S: StateMachine> Engine<S> {
         if !members.iter().any(|(member, _)| *member == self.identity.id) {
             return Err(format!("this member, {}, is not in the list of initial members", self.identity.id));
         }
+
         let addresses: BTreeMap<_, _> = members.into_iter().collect();
         let voters = addresses.keys().copied().collect();
         let configuration = Configuration { voters, addresses, ..Configuration::default() };
@@ -104,6 +107,7 @@ impl<S: StateMachine> Engine<S> {
             }
             return Ok(Some(()));
         }
+
         let groups = if self.settings.restores {
             self.restored_groups(&configuration)?
         } else {
@@ -117,6 +121,7 @@ impl<S: StateMachine> Engine<S> {
                 Record::Snapshot { group, meta: recovered.snapshot, data }
             });
         }
+
         self.start_join(cluster, groups, Some(id));
         Ok(None)
     }
@@ -141,6 +146,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(joining) = &mut self.joining else {
             return Ok(());
         };
+
         match joining.stage {
             Stage::Logs { batch } if batch <= synced => {
                 self.identity.cluster = Some(joining.cluster);
@@ -152,11 +158,8 @@ impl<S: StateMachine> Engine<S> {
                 if let Some(joining) = self.joining.take() {
                     for (group, (recovered, data)) in (0..).map(GroupId).zip(joining.groups) {
                         let packs = self.loaded.remove(&group).map(|loaded| loaded.packs).unwrap_or_default();
-                        self.add_group(
-                            now,
-                            group,
-                            OpenedGroup { recovered, snapshot: data.joined(), packs },
-                        )?;
+                        let opened = OpenedGroup { recovered, snapshot: data.joined(), packs };
+                        self.add_group(now, group, opened)?;
                     }
                     self.loaded.clear();
                     self.command_results.extend(joining.command.map(|id| (id, Ok(Vec::new()))));
@@ -173,6 +176,7 @@ impl<S: StateMachine> Engine<S> {
             let Some(group) = self.groups.get_mut(&change.group).filter(|group| group.leads()) else {
                 continue;
             };
+
             let target = Configuration {
                 voters: change.voters.iter().map(|(member, _)| *member).collect(),
                 outgoing: BTreeSet::new(),
@@ -204,6 +208,7 @@ impl<S: StateMachine> Engine<S> {
                 .filter(|(member, progress)| is_candidate(member, progress.active))
                 .max_by_key(|(_, progress)| progress.matched)
                 .map(|(member, _)| *member);
+
             let result = match best {
                 None => Err("no other voter is active".to_owned()),
                 Some(to) => group

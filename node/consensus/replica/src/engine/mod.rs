@@ -1,5 +1,45 @@
 //! A whole member without IO: its Raft groups, their state machines, and the requests of its clients. Deterministic:
 //! the same events give the same output.
+//!
+//! The runtime passes each [`Event`] to [`Engine::handle`]. After some events, it calls [`Engine::take_output`], and does
+//! what the [`Output`] says: it writes a *batch* of records to the disk, sends messages, and answers clients. In between,
+//! the groups collect their effects in the *outbox*.
+//!
+//! # The path of a write
+//!
+//! 1. [`Event::Request`] brings a client's command to any member. `requests.rs` keeps it until it is answered, in an
+//!    *envelope* with a *session* that identifies the request (`envelope.rs`).
+//! 2. `routing.rs` forwards the envelope to the leader of its group, unless this member is the leader. Without an answer,
+//!    it is sent again.
+//! 3. The leader checks that there is room, and queues the command (`room.rs`).
+//! 4. `take_output` proposes the queued commands of each group to Raft (`group/propose.rs`). `group.rs` turns Raft's
+//!    effects into records for the batch and messages for the followers.
+//! 5. Each follower gets the entries in an [`Event::Message`], and writes them. Its acknowledgment is held back until
+//!    [`Event::Synced`] says that the batch is on disk. The leader counts its own copy only after the same event.
+//! 6. When a majority has the entry, every member applies it to its state machine (`group/apply.rs`). `once.rs` recognizes
+//!    a command that is in the log twice.
+//! 7. The state machine *settles* the command: it gives the answer, at once or, for example for a lock, with a later entry.
+//!    The command's log index is its *ticket* until then.
+//! 8. `routing.rs` delivers the answer. The client's member takes it from its own state machine or from the leader's reply,
+//!    whichever comes first.
+//!
+//! A query takes the same way to the leader, but is not logged. The leader answers when Raft has confirmed its leadership.
+//!
+//! # The other files
+//!
+//! | file | job |
+//! |---|---|
+//! | `api.rs`, `outbox.rs`, `report.rs` | events, output and settings; the outbox; the member's status |
+//! | `events.rs` | passes ticks and the messages of other members to the groups |
+//! | `clock.rs` | replicated time |
+//! | `orphans.rs` | ends the waits of members that seem to be lost |
+//! | `state.rs` | takes snapshots, and shortens the log |
+//! | `packs.rs`, `reads.rs` | write and read *blobs*, the parts of a state that stay on disk |
+//! | `transfer.rs`, `receiving.rs` | send and receive snapshots. `stream.rs` has the format, `window.rs` the flow control |
+//! | `members.rs`, `share.rs` | create a cluster and change its members; spread the leaderships |
+//! | `backup.rs`, `recovery.rs` | start a cluster from a backup, or from one member after a lost quorum |
+//! | `disk.rs` | restricts a member whose disk hangs |
+//! | `broken.rs` | rules that the simulator disables, to test its own checks |
 
 mod api;
 mod backup;
@@ -7,6 +47,7 @@ mod broken;
 mod clock;
 mod disk;
 mod envelope;
+mod events;
 mod group;
 mod members;
 mod once;
@@ -16,6 +57,7 @@ mod packs;
 mod reads;
 mod receiving;
 mod recovery;
+mod report;
 mod requests;
 mod room;
 mod routing;
@@ -50,8 +92,8 @@ pub use broken::BrokenRule;
 
 use crate::GroupId;
 use crate::state_machine::{CorruptSnapshot, StateMachine};
-use crate::store::{Batch, Identity, Opened, OpenedGroup, Space, Written};
-use crate::wire::{Failure, Forwarded, PeerMessage};
+use crate::store::{Batch, Identity, Opened, OpenedGroup, Record, Space, Written};
+use crate::wire::{Failure, PeerMessage};
 use backup::Loaded;
 #[cfg(not(feature = "broken-rules"))]
 use broken::BrokenRule;
@@ -60,7 +102,6 @@ use group::Group;
 use members::Joining;
 use orphans::Suspicions;
 use outbox::{Install, Outbox};
-use receiving::Chunk;
 use recovery::Superseded;
 use requests::Requests;
 
@@ -68,7 +109,9 @@ use requests::Requests;
 pub struct Engine<S> {
     settings: Arc<EngineSettings>,
     identity: Identity,
+    /// The next batch must contain the identity.
     identity_changed: bool,
+    /// Creates an empty state machine.
     make: Box<dyn Fn(GroupId) -> S + Send>,
     groups: BTreeMap<GroupId, Group<S>>,
     requests: Requests,
@@ -77,7 +120,9 @@ pub struct Engine<S> {
     /// The groups of a backup, until this member creates a cluster from them.
     loaded: BTreeMap<GroupId, Loaded>,
     outbox: Outbox,
+    /// The number of the next batch. Each run of the member starts at 1.
     next_batch: u64,
+    /// The number of the last batch that is on disk, or 0.
     synced: u64,
     /// Actions that wait for batches to be on disk, oldest first.
     unsynced: VecDeque<Unsynced>,
@@ -89,15 +134,20 @@ pub struct Engine<S> {
     suspicions: Suspicions,
     answers: Vec<(RequestId, Result<Bytes, Failure>)>,
     command_results: Vec<(RequestId, CommandResult)>,
+    /// Groups whose role, term or known leader changed since the last output.
     stood: Vec<(GroupId, Standing)>,
     /// Configuration indexes at the time of the last `Output::addresses`.
     address_indexes: Vec<Index>,
 }
 
+/// What must happen when a batch is on disk.
 struct Unsynced {
     batch: u64,
+    /// Raft is told that the logs are on disk up to these positions.
     positions: Vec<(GroupId, Position)>,
+    /// These received snapshots replace the states of their groups.
     installs: Vec<Install>,
+    /// These member commands have succeeded.
     commands: Vec<RequestId>,
     send: Vec<(MemberId, PeerMessage)>,
 }
@@ -112,12 +162,9 @@ impl<S: StateMachine> Engine<S> {
         now: Duration,
     ) -> Result<Self, CorruptSnapshot> {
         identity.boots += 1;
+        let run = if settings.breaks(BrokenRule::NumberLivesAlike) { 0 } else { identity.boots };
         let mut engine = Self {
-            requests: Requests::new(
-                identity.id,
-                identity.boots,
-                if settings.breaks(BrokenRule::NumberLivesAlike) { 0 } else { identity.boots },
-            ),
+            requests: Requests::new(identity.id, identity.boots, run),
             groups: BTreeMap::new(),
             settings: Arc::new(settings),
             identity,
@@ -140,12 +187,14 @@ impl<S: StateMachine> Engine<S> {
             stood: Vec::new(),
             address_indexes: Vec::new(),
         };
+
         if engine.identity.cluster.is_some() {
             let mut groups = opened.groups;
             for id in (0..engine.identity.groups).map(GroupId) {
                 engine.add_group(now, id, groups.remove(&id).unwrap_or_default())?;
             }
         }
+
         engine.start_recovered();
         Ok(engine)
     }
@@ -169,10 +218,12 @@ impl<S: StateMachine> Engine<S> {
         self.groups.get(&group).map(|group| &group.raft)
     }
 
+    /// Handles one event. Its results are returned by [`Self::take_output`].
     pub fn handle(&mut self, now: Duration, event: Event) {
         if self.is_halted() && !self.can_handle_halted(&event) {
             return;
         }
+
         match event {
             Event::Tick => self.tick(now),
             Event::Message { from, message } => self.receive(now, from, message),
@@ -197,70 +248,37 @@ impl<S: StateMachine> Engine<S> {
             group.flush(now, &mut self.outbox);
         }
         self.deliver_results(now);
+
         let outbox = self.take_outbox();
-        let identity = std::mem::take(&mut self.identity_changed).then(|| self.identity.clone());
+        let batch = self.make_batch(outbox.records);
+
+        // Votes and acknowledgments wait until everything that was written before them is on disk.
+        let last_batch = self.next_batch - 1;
         let mut send = outbox.send;
-        let mut output = Output {
-            reads: outbox.reads,
-            dropped_keys: Vec::new(),
-            fatal: outbox.fatal,
-            ..Output::default()
-        };
-        let batch = Batch { number: self.next_batch, identity, records: outbox.records };
-        let durable_after = if batch.is_empty() { self.next_batch - 1 } else { self.next_batch };
-        if !batch.is_empty() {
-            self.next_batch += 1;
-            output.batch = Some(batch);
-        }
         let mut send_durable = outbox.send_durable;
-        if durable_after <= self.synced || self.settings.breaks(BrokenRule::PromiseBeforeSync) {
+        if last_batch <= self.synced || self.settings.breaks(BrokenRule::PromiseBeforeSync) {
             send.append(&mut send_durable);
         }
-        if output.batch.is_some() || !send_durable.is_empty() {
+        if batch.is_some() || !send_durable.is_empty() {
             self.unsynced.push_back(Unsynced {
-                batch: durable_after,
+                batch: last_batch,
                 positions: outbox.positions,
                 installs: outbox.installs,
                 commands: outbox.commands,
                 send: send_durable,
             });
         }
-        output.send = send;
-        output.answers = std::mem::take(&mut self.answers);
-        output.command_results = std::mem::take(&mut self.command_results);
-        output.addresses = self.changed_addresses();
-        output.stood = std::mem::take(&mut self.stood);
-        output
-    }
 
-    pub fn report(&self) -> Report {
-        let groups = self.groups.values().map(|group| {
-            let (raft, standing) = (&group.raft, group.raft.standing());
-            GroupReport {
-                group: group.id,
-                role: standing.role,
-                term: standing.term,
-                leader: standing.leader,
-                last: raft.last(),
-                committed: raft.committed(),
-                applied: group.applied,
-                time: group.applied_time,
-                configuration: raft.configuration().clone(),
-                configuration_index: raft.configuration_index(),
-                configuration_committed: raft.configuration_committed(),
-                previous_term: group.previous_term,
-                progress: raft.progress().into_iter().collect(),
-            }
-        });
-        Report {
-            id: self.identity.id,
-            cluster: self.running_cluster().filter(|_| self.joining.is_none()),
-            damage: None,
-            trouble: self.trouble(),
-            short_of_space: self.short_of_space,
-            size: self.size(),
-            capacity_bytes: self.capacity_bytes(),
-            groups: groups.collect(),
+        Output {
+            batch,
+            reads: outbox.reads,
+            send,
+            answers: std::mem::take(&mut self.answers),
+            command_results: std::mem::take(&mut self.command_results),
+            addresses: self.changed_addresses(),
+            stood: std::mem::take(&mut self.stood),
+            dropped_keys: Vec::new(),
+            fatal: outbox.fatal,
         }
     }
 
@@ -271,105 +289,72 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    fn tick(&mut self, now: Duration) {
-        self.disk.tick(self.settings.tick, self.next_batch - 1 > self.synced);
-        self.suspicions.tick();
-        let (is_halted, is_full) = (self.is_halted(), std::mem::take(&mut self.refused_growth));
-        let timeout = self.settings.tick * self.settings.raft.election_ticks * LEADERLESS_ELECTIONS;
-        for group in self.groups.values_mut() {
-            if is_halted {
-                group.step_down(now, &mut self.outbox);
-            } else {
-                group.tick(now, is_full, &mut self.outbox);
-                group.tick_transfers(now, &mut self.outbox);
-            }
-            if group.leaderless_since.is_some_and(|since| now.saturating_sub(since) >= timeout) {
-                self.answers.extend(self.requests.fail_group(group.id));
-            }
+    /// None if there is nothing to write.
+    fn make_batch(&mut self, records: Vec<Record>) -> Option<Batch> {
+        let identity = std::mem::take(&mut self.identity_changed).then(|| self.identity.clone());
+        let batch = Batch { number: self.next_batch, identity, records };
+        if batch.is_empty() {
+            return None;
         }
-        let (failed, retry) = self.requests.due(now);
-        self.answers.extend(failed);
-        for sequence in retry {
-            self.route(now, sequence);
-        }
+
+        self.next_batch += 1;
+        Some(batch)
     }
 
-    fn suspect_leader(&mut self, now: Duration, peer: MemberId) {
-        self.suspicions.gone(peer);
-        for group in self.groups.values_mut() {
-            // Never refused.
-            let _ = group.step(now, Input::Gone(peer), &mut self.outbox);
-        }
-    }
-
-    fn receive(&mut self, now: Duration, from: MemberId, message: PeerMessage) {
-        self.suspicions.heard(from);
-        match message {
-            PeerMessage::Raft { group, message } => {
-                if let Some(group) = self.groups.get_mut(&group) {
-                    group.receive(now, from, message, &mut self.outbox);
-                }
-            }
-            PeerMessage::Forward { id, group, request: Forwarded::Query { query }, .. } if query == LEAD => {
-                self.outbox.send.push((from, PeerMessage::ForwardReply { id, result: Ok(LEAD) }));
-                self.share(now, group, from);
-            }
-            PeerMessage::Forward { id, group, request, .. } => self.receive_forward(from, id, group, request),
-            PeerMessage::ForwardReply { id, result } => {
-                self.answers.extend(self.requests.receive_reply(now, id, result));
-            }
-            PeerMessage::SnapshotChunk { group: id, term, meta, total_bytes, offset, data } => {
-                let others = self.groups.values().filter(|group| group.id != id).map(Group::incoming_bytes);
-                let space = self.space.map(|space| space.without(others.sum()));
-                if let Some(group) = self.groups.get_mut(&id) {
-                    let chunk = Chunk { term, meta, total: total_bytes, offset, data };
-                    let make = &self.make;
-                    group.receive_chunk(from, chunk, space, || make(id), &mut self.outbox);
-                }
-            }
-            PeerMessage::SnapshotAck { group, index, received_bytes, installed, .. } => {
-                self.acknowledge_chunk(now, from, group, index, (!installed).then_some(received_bytes));
-            }
-            // Handled by the runtime.
-            PeerMessage::RoleMessage { .. } => {}
-        }
+    fn has_unsynced_batch(&self) -> bool {
+        self.next_batch - 1 > self.synced
     }
 
     /// Batches up to this one are on disk. Continues everything that waited for them.
     fn handle_synced(&mut self, now: Duration, batch: u64, written: &Written) {
-        let first = self.synced == 0;
+        let is_first_sync = self.synced == 0;
         if batch > self.synced {
             self.disk.record_progress();
         }
         self.synced = self.synced.max(batch);
-        (self.short_of_space, self.space) = (written.short_of_space, written.space);
+        self.short_of_space = written.short_of_space;
+        self.space = written.space;
+
         if let Err(error) = self.continue_join(now, batch) {
             self.outbox.fatal = Some(error.to_string());
         }
-        if first {
+        if is_first_sync {
             self.finish_recovery();
             self.outbox.stood.extend(self.groups.keys());
         }
-        while let Some(done) = self.unsynced.pop_front_if(|first| first.batch <= batch) {
-            // Before `Persisted`, because the next messages may depend on these.
-            self.outbox.send.extend(done.send);
-            self.command_results.extend(done.commands.into_iter().map(|id| (id, Ok(Vec::new()))));
-            for (id, position) in done.positions {
-                if let Some(group) = self.groups.get_mut(&id) {
-                    let input = Input::Persisted(position);
-                    let _ = group.step(now, input, &mut self.outbox);
-                }
-            }
-            for install in done.installs {
-                if let Some(group) = self.groups.get_mut(&install.group) {
-                    group.restore(now, install, &mut self.outbox);
-                }
+
+        while let Some(done) = self.unsynced.pop_front_if(|oldest| oldest.batch <= batch) {
+            self.continue_after_sync(now, done);
+        }
+        self.update_snapshots(now, written);
+    }
+
+    fn continue_after_sync(&mut self, now: Duration, done: Unsynced) {
+        // Sent first, because the messages that `Persisted` causes may depend on these.
+        self.outbox.send.extend(done.send);
+        self.command_results.extend(done.commands.into_iter().map(|id| (id, Ok(Vec::new()))));
+
+        for (id, position) in done.positions {
+            if let Some(group) = self.groups.get_mut(&id) {
+                let _ = group.step(now, Input::Persisted(position), &mut self.outbox);
             }
         }
-        let share = self.memory_capacity_bytes() / self.groups.len().max(1) as u64;
+
+        for install in done.installs {
+            if let Some(group) = self.groups.get_mut(&install.group) {
+                group.restore(now, install, &mut self.outbox);
+            }
+        }
+    }
+
+    /// Tells the groups which of their snapshots were written or skipped, and starts those that free space in the log.
+    fn update_snapshots(&mut self, now: Duration, written: &Written) {
+        let share_bytes = self.memory_capacity_bytes() / self.groups.len().max(1) as u64;
+        let share_bytes = usize::try_from(share_bytes).unwrap_or(usize::MAX);
+
         for (id, group) in &mut self.groups {
             if let Some(last) = written.snapshots.get(id) {
-                group.compact(now, *last, usize::try_from(share).unwrap_or(usize::MAX), &mut self.outbox);
+                group.compact(now, *last, share_bytes, &mut self.outbox);
             }
             if let Some(last) = written.skipped.get(id) {
                 group.skip_snapshot(*last);
@@ -387,6 +372,7 @@ impl<S: StateMachine> Engine<S> {
             return None;
         }
         self.address_indexes = indexes;
+
         let mut addresses = BTreeMap::new();
         for group in self.groups.values() {
             addresses.extend(group.raft.configuration().addresses.clone());
@@ -394,6 +380,3 @@ impl<S: StateMachine> Engine<S> {
         Some(addresses.into_iter().collect())
     }
 }
-
-/// A group without a leader for this many election timeouts fails its requests.
-const LEADERLESS_ELECTIONS: u32 = 4;

@@ -4,6 +4,10 @@
 //! A member resends a client's request until it has an answer, so after a change of leader the log may contain the
 //! command twice. Each attempt carries a slot and the slot's sequence number, as in the sessions of NFSv4.1 (RFC 8881
 //! §2.10.6.1). Only the last answer of each slot is stored.
+//!
+//! A *run* is the time from one start of a member to the next, and `boots` is its number. A *ticket* is the log index at
+//! which a command was first applied. [`Once::begin`] is called before a command is applied, and [`Once::settle`] when the
+//! state machine has its answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,8 +35,8 @@ pub(super) enum Begin {
     Known(Outcome),
     /// Already applied, but not settled yet.
     Pending,
-    /// The command is from an earlier run, from an earlier request of the slot, or from a member that was removed. No client waits for
-    /// it.
+    /// The command is from an earlier run, from an earlier request of the slot, or from a member that was removed.
+    /// No client waits for it.
     Stale,
 }
 
@@ -108,6 +112,7 @@ impl Once {
             let ended = std::mem::replace(run, next);
             self.end_run(session.member, &ended);
         }
+
         if let Some(slot) = self.run(&session).and_then(|run| run.slots.get(&session.slot)) {
             if session.sequence < slot.sequence {
                 return Begin::Stale;
@@ -119,26 +124,32 @@ impl Once {
                 };
             }
         }
+
         let progress = self.claim_key(at, envelope, keys_max);
         let begin = match &progress {
             Progress::Pending(ticket) if *ticket == at.index => Begin::Apply,
             Progress::Pending(_) => Begin::Pending,
             Progress::Done(outcome) => Begin::Known(outcome.clone()),
         };
+
         if let Progress::Pending(ticket) = progress {
             self.waiting.entry(ticket).or_default().sessions.push(session);
         }
-        if let Some(run) = self.run_mut(&session)
-            && let Some(before) =
-                run.slots.insert(session.slot, Slot { sequence: session.sequence, progress })
-        {
-            self.stop_waiting(&Session { sequence: before.sequence, ..session }, &before);
-            // The member gave up the previous request. If it has a key, the client may still retry it and must find its
-            // place.
-            let is_keyed = |ticket: &Index| self.waiting.get(ticket).is_some_and(|it| it.key.is_some());
-            self.released.extend(before.ticket().filter(|ticket| !is_keyed(ticket)));
-        }
+        self.fill_slot(session, progress);
         begin
+    }
+
+    /// Replaces the previous request of the session's slot.
+    fn fill_slot(&mut self, session: Session, progress: Progress<Outcome>) {
+        let Some(run) = self.run_mut(&session) else { return };
+        let slot = Slot { sequence: session.sequence, progress };
+        let Some(previous) = run.slots.insert(session.slot, slot) else { return };
+
+        self.stop_waiting(&Session { sequence: previous.sequence, ..session }, &previous);
+        // The member gave up the previous request. If it has a key, the client may still retry it and must find its
+        // place.
+        let is_keyed = |ticket: &Index| self.waiting.get(ticket).is_some_and(|waiting| waiting.key.is_some());
+        self.released.extend(previous.ticket().filter(|ticket| !is_keyed(ticket)));
     }
 
     /// Whether this request, or another one with its key, was applied before.
@@ -173,6 +184,7 @@ impl Once {
         let Some(key) = &envelope.key else {
             return Progress::Pending(at.index);
         };
+
         let has_room = self.has_room_for(at.time, key, keys_max);
         if let Some(known) = self.keys.get(key.name.as_str()) {
             if known.digest != key.digest {
@@ -186,6 +198,7 @@ impl Once {
         if !has_room {
             return Progress::Done(Err(Failure::Full));
         }
+
         let state = KeyState { digest: key.digest, progress: Progress::Pending(at.index) };
         let name = Arc::from(key.name.as_str());
         self.keys.insert(Arc::clone(&name), state);
@@ -204,11 +217,13 @@ impl Once {
         let Some(waiting) = self.waiting.remove(&ticket) else {
             return Vec::new();
         };
+
         for session in &waiting.sessions {
             if let Some(slot) = self.slot_of(session) {
                 slot.progress = Progress::Done(Ok(answer.body.clone()));
             }
         }
+
         if let Some(name) = waiting.key {
             if answer.decided {
                 let expires = LogTime(at.time.0.saturating_add(key_lifetime_ms));
@@ -249,6 +264,7 @@ impl Once {
             run.expires = None;
             self.released.extend(run.slots.values().filter_map(Slot::ticket));
         }
+
         let released = std::mem::take(&mut self.released);
         let is_wanted = |ticket: &Index| {
             let waiting = self.waiting.get(ticket);

@@ -44,7 +44,7 @@ impl Suspicions {
     }
 }
 
-/// A group's part, while this member leads it.
+/// The progress of a group's cancellations, while this member leads it.
 #[derive(Default)]
 pub(super) struct Orphans {
     /// The first entry of this leadership. Until it is applied, the waits are not known, and commands are held back.
@@ -69,6 +69,7 @@ impl<S: StateMachine> Group<S> {
         if self.orphans.takeover.is_some_and(|first| self.applied < first) {
             return;
         }
+
         // A new leader cannot know which members were restarted, or lost together with the old leader.
         let suspects_all = self.orphans.takeover.take().is_some();
         let mut suspects = suspicions.disconnected.clone();
@@ -79,6 +80,7 @@ impl<S: StateMachine> Group<S> {
         if suspects.is_empty() && !suspects_all {
             return;
         }
+
         let me = self.raft.id();
         let absence = |session: &Session| {
             if requests.is_own(*session) {
@@ -98,6 +100,7 @@ impl<S: StateMachine> Group<S> {
         if commands.is_empty() {
             return;
         }
+
         self.orphans.cancelled_through = Index(self.raft.last().index.0 + commands.len() as u64);
         let pending = commands.into_iter().map(|command| {
             let session = requests.unawaited_session();

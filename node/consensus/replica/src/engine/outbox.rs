@@ -16,23 +16,24 @@ use crate::wire::PeerMessage;
 
 #[derive(Default)]
 pub(super) struct Outbox {
+    /// The content of the next batch.
     pub(super) records: Vec<Record>,
     /// Last positions of the logs that `records` extend.
     pub(super) positions: Vec<(GroupId, Position)>,
     /// Received snapshots in `records`.
     pub(super) installs: Vec<Install>,
-    /// Commands that have succeeded when `records` are on disk.
+    /// Member commands that have succeeded when `records` are on disk.
     pub(super) commands: Vec<RequestId>,
     pub(super) send: Vec<(MemberId, PeerMessage)>,
     /// Sent only when `records` and all earlier ones are on disk.
     pub(super) send_durable: Vec<(MemberId, PeerMessage)>,
     /// Groups whose role, term or leader changed.
     pub(super) stood: Vec<GroupId>,
-    /// Commands that are now in this member's log.
+    /// Commands that are now in this member's log, or are held back for a later proposal.
     pub(super) proposed: Vec<Session>,
     /// Results of applied commands.
     pub(super) settled: Vec<(GroupId, Session, Outcome)>,
-    /// Answers to queries, and refusals of requests that were not executed.
+    /// Answers that are ready for their requesters, and refusals of requests that were not executed.
     pub(super) replies: Vec<(Requester, Outcome)>,
     pub(super) reads: Vec<Read>,
     pub(super) fatal: Option<String>,

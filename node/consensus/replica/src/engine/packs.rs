@@ -18,7 +18,7 @@ pub(super) struct Packs {
     group: GroupId,
     next_number: u64,
     all: Vec<Arc<PackFile>>,
-    /// Those that the snapshot on disk needs.
+    /// The packs that the snapshot on disk needs.
     saved: Vec<Arc<PackFile>>,
     saved_bytes: u64,
     is_reading_back: bool,
@@ -79,7 +79,8 @@ impl<S: StateMachine> Group<S> {
     /// Packs for the blobs in memory, to be written with an own snapshot.
     pub(super) fn new_packs(&mut self) -> (Vec<Pack>, NewPacks) {
         let Some(blobs) = self.machine.blobs() else { return Default::default() };
-        let (mut packs, mut data) = (Vec::new(), Vec::new());
+        let mut packs = Vec::new();
+        let mut data = Vec::new();
         for (slots, bytes) in blobs.unwritten(self.settings.pack_bytes()) {
             let pack = self.packs.add(slots);
             data.push((pack.file.number, bytes));

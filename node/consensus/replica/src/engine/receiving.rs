@@ -18,7 +18,7 @@ use crate::wire::PeerMessage;
 
 /// A refused snapshot is ignored for this long.
 const REFUSED_TICKS: u32 = 1200;
-/// The same if the cause may pass soon.
+/// A refused snapshot is ignored for this long if the cause may pass soon.
 const PASSING_REFUSAL_TICKS: u32 = 100;
 /// Maximum size of a received snapshot, without its packs.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
@@ -29,7 +29,7 @@ pub(super) struct Incoming {
     meta: SnapshotMeta,
     total: u64,
     data: Sink,
-    /// Those that have arrived.
+    /// The packs that have arrived.
     packs: Vec<Pack>,
     /// The snapshot is complete and is being written to disk.
     writing: bool,
@@ -89,7 +89,7 @@ impl<S: StateMachine> Group<S> {
         if let Some(incoming) = &mut self.incoming {
             incoming.answered = false;
         }
-        // The log has caught up without it.
+        // A snapshot is no longer needed if the log has caught up without it.
         let committed = self.raft.committed();
         self.incoming.take_if(|incoming| incoming.meta.last.index <= committed);
     }
@@ -119,10 +119,13 @@ impl<S: StateMachine> Group<S> {
         make: impl FnOnce() -> S,
         out: &mut Outbox,
     ) {
-        let (group, term, index) = (self.id, chunk.term, chunk.meta.last.index);
+        let group = self.id;
+        let term = chunk.term;
+        let index = chunk.meta.last.index;
         let acknowledge = |received_bytes, installed| {
             (from, PeerMessage::SnapshotAck { group, term, index, received_bytes, installed })
         };
+
         if index <= self.raft.committed() {
             out.send.push(acknowledge(chunk.total, true));
             return;
@@ -135,11 +138,13 @@ impl<S: StateMachine> Group<S> {
         if std::mem::replace(&mut incoming.answered, true) && chunk.offset < incoming.data.received() {
             return;
         }
+
         let mut packs = Vec::new();
         if chunk.offset == incoming.data.received() {
             // Keys only increase. So an older blob that the snapshot needs is still in this member's state.
             packs = incoming.data.push(chunk.data, self.machine.blobs().and_then(Blobs::last_key));
         }
+
         let arrived: u64 = packs.iter().map(|pack| pack.len() as u64).sum();
         if let Some((space, needed)) = space.zip(incoming.needed_bytes())
             && !space.fits(needed + arrived, self.saved.snapshot_bytes)
@@ -149,12 +154,14 @@ impl<S: StateMachine> Group<S> {
         if incoming.data.buffered() > SNAPSHOT_BYTES_MAX {
             return self.refuse(chunk.meta.last, Refusal::TooLarge);
         }
+
         for pack in packs {
             match pack::parse(&pack) {
                 Ok(slots) => incoming.packs.push(self.packs.write(slots, pack.into(), out)),
                 Err(why) => return self.refuse(chunk.meta.last, Refusal::DamagedPack(why)),
             }
         }
+
         let received = incoming.data.received();
         if received < incoming.total {
             // The sender must not be faster than the disk.
@@ -162,8 +169,9 @@ impl<S: StateMachine> Group<S> {
             send.push(acknowledge(received, false));
             return;
         }
+
         incoming.writing = true;
-        // Otherwise a newer one is already being written.
+        // The snapshot is not written if a newer one is already being written.
         if index > self.snapshot_submitted
             && let Err(why) = self.submit_received(make(), space.map(|space| space.without(arrived)), out)
         {
@@ -184,7 +192,9 @@ impl<S: StateMachine> Group<S> {
                 incoming.term = incoming.term.max(chunk.term);
                 return !incoming.writing;
             }
-            let (new, old) = ((chunk.term, chunk.meta.last.index), (incoming.term, incoming.meta.last.index));
+
+            let new = (chunk.term, chunk.meta.last.index);
+            let old = (incoming.term, incoming.meta.last.index);
             // The sender has begun again with the same state in other packs. A probe follows if its first chunk is lost.
             let begins_again =
                 new == old && (chunk.offset == 0 || chunk.data.is_empty()) && !incoming.writing;
@@ -192,10 +202,17 @@ impl<S: StateMachine> Group<S> {
                 return false;
             }
         }
-        let (term, meta, total) = (chunk.term, chunk.meta.clone(), chunk.total);
-        let (data, packs) = (Sink::default(), Vec::new());
-        self.incoming =
-            Some(Incoming { from, term, meta, total, data, packs, writing: false, answered: false });
+
+        self.incoming = Some(Incoming {
+            from,
+            term: chunk.term,
+            meta: chunk.meta.clone(),
+            total: chunk.total,
+            data: Sink::default(),
+            packs: Vec::new(),
+            writing: false,
+            answered: false,
+        });
         true
     }
 
@@ -213,6 +230,7 @@ impl<S: StateMachine> Group<S> {
         let Some(incoming) = &mut self.incoming else { return Ok(()) };
         let snapshot_bytes = incoming.data.buffered();
         let mut state = State::decode(incoming.data.take_snapshot(), empty)?;
+
         if let Some(blobs) = state.machine.blobs_mut() {
             blobs.find(&std::mem::take(&mut incoming.packs), self.machine.blobs())?;
             // Blobs that this member had only in memory were not sent, but need space too.
@@ -225,9 +243,14 @@ impl<S: StateMachine> Group<S> {
                 unwritten.map(|(slots, data)| self.packs.write(slots, data, out)).collect();
             blobs.written(&written);
         }
+
         // Decoding has freed the chunks. The new encoding shares its large parts with the state.
-        let (data, packs) = (state.encode(), files_of(&state.machine));
-        let (group, meta, bytes) = (self.id, incoming.meta.clone(), data.len() as u64);
+        let data = state.encode();
+        let packs = files_of(&state.machine);
+        let group = self.id;
+        let meta = incoming.meta.clone();
+        let bytes = data.len() as u64;
+
         self.received.insert(meta.last.index, state);
         self.snapshot_submitted = meta.last.index;
         self.refused = None;
@@ -244,10 +267,11 @@ impl<S: StateMachine> Group<S> {
         let index = meta.last.index;
         let state = self.received.remove(&index);
         self.received.retain(|later, _| *later > index);
-        let before = self.raft.committed();
+
+        let committed_before = self.raft.committed();
         let restore = Input::Restore { from, term, meta: meta.clone() };
         if let Ok(effects) = self.raft.step(restore) {
-            if before < index && self.raft.snapshot().last == meta.last {
+            if committed_before < index && self.raft.snapshot().last == meta.last {
                 // The state was decoded before the snapshot was written. Without it, this member cannot continue.
                 let Some(state) = state else {
                     out.fatal =
@@ -258,9 +282,9 @@ impl<S: StateMachine> Group<S> {
             }
             self.apply_effects(now, effects, out);
         }
-        let received_bytes = 0;
-        let ack = PeerMessage::SnapshotAck { group, term, index, received_bytes, installed: true };
+
         if self.raft.committed() >= index {
+            let ack = PeerMessage::SnapshotAck { group, term, index, received_bytes: 0, installed: true };
             out.send.push((from, ack));
         }
     }

@@ -78,13 +78,17 @@ impl<S: StateMachine> Engine<S> {
         if command.member.0 != self.identity.id {
             return Err(format!("this member is {}, not {}", self.identity.id, command.member.0));
         }
+
         if former != command.cluster {
-            let (old, new) = (Uuid::from_u128(former), Uuid::from_u128(command.cluster));
+            let old = Uuid::from_u128(former);
+            let new = Uuid::from_u128(command.cluster);
             if !supersedes(new, old) {
                 return Err(format!("cluster {new} is not a recovery of this member's cluster {old}"));
             }
             self.check_can_recover(&command.last_indexes)?;
-            let (old, new) = (Generation::of(old), Generation::of(new));
+
+            let old = Generation::of(old);
+            let new = Generation::of(new);
             let term = self.groups.values().map(|group| group.raft.standing().term.0).max().unwrap_or(0);
             self.identity.recovery = Some(Recovery {
                 term: Term(term + TERMS_PER_RECOVERY * (new.number - old.number).max(1)),
@@ -94,17 +98,16 @@ impl<S: StateMachine> Engine<S> {
             self.identity.cluster = Some(command.cluster);
             self.superseded = Some(Superseded::ByItself { former, batch: self.next_batch });
         }
+
         self.identity_changed = true;
         Ok(())
     }
 
     fn check_can_recover(&self, last_indexes: &[(GroupId, Index)]) -> Result<(), String> {
-        if self.identity.recovery.is_some()
-            || self.next_batch - 1 > self.synced
-            || !self.outbox.records.is_empty()
-        {
+        if self.identity.recovery.is_some() || self.has_unsynced_batch() || !self.outbox.records.is_empty() {
             return Err("this member is writing to its disk; try again".into());
         }
+
         let last = |group| self.groups.get(group).map(|group| group.raft.last().index);
         if last_indexes.is_empty() || last_indexes.iter().any(|(group, index)| last(group) != Some(*index)) {
             return Err("this member has another position".into());
@@ -112,8 +115,10 @@ impl<S: StateMachine> Engine<S> {
         if self.groups.values().any(|group| group.raft.last().index == Index(0)) {
             return Err("this member has not received the data of all groups".into());
         }
-        let bytes =
-            |it: &Group<S>| it.memory_size().bytes().max(it.saved.snapshot_bytes) + it.unapplied_bytes;
+
+        let bytes = |group: &Group<S>| {
+            group.memory_size().bytes().max(group.saved.snapshot_bytes) + group.unapplied_bytes
+        };
         let needed: u64 = self.groups.values().map(bytes).sum();
         if self.space.is_some_and(|space| space.usable_bytes < needed) {
             return Err(format!("the volume needs {needed} free bytes; increase spec.storage.size"));
@@ -130,7 +135,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Reads overtake batches, so they stay until the packs of a recovery are on disk.
+    /// Empties the outbox. Reads can overtake batches, so they stay in it until the packs of a recovery are on disk.
     pub(super) fn take_outbox(&mut self) -> Outbox {
         let mut outbox = std::mem::take(&mut self.outbox);
         if self.synced == 0 && self.identity.recovery.is_some() {
@@ -156,16 +161,21 @@ impl<S: StateMachine> Group<S> {
                 unwritten.map(|(slots, data)| self.packs.write(slots, data, out)).collect();
             blobs.written(&written);
         }
+
         let last = Position { term: recovery.term, index: self.applied.next() };
         let snapshot =
             SnapshotMeta { last, time: self.applied_time, configuration, configuration_index: last.index };
-        let (hard_state, data) = (HardState { term: last.term, vote: None }, self.encode_state());
+        let hard_state = HardState { term: last.term, vote: None };
+        let data = self.encode_state();
         self.saved = Saved { snapshot_bytes: data.len() as u64, state_bytes: self.size().bytes() };
         out.records.push(Record::HardState { group: self.id, state: hard_state });
         out.records.push(Record::Snapshot { group: self.id, meta: snapshot.clone(), data });
         // Packs are removed by later records, and so after the snapshot is on disk.
         self.packs.saved(files_of(&self.machine));
-        (self.applied, self.snapshot_submitted, self.log_bytes) = (last.index, last.index, 0);
+
+        self.applied = last.index;
+        self.snapshot_submitted = last.index;
+        self.log_bytes = 0;
         let recovered = Recovered { hard_state, snapshot, entries: Vec::new() };
         self.raft = Raft::new(self.raft.id(), self.settings.raft_of(self.id), recovered);
     }
@@ -176,6 +186,7 @@ impl<S: StateMachine> Group<S> {
         for entry in entries {
             self.apply(entry, &mut Outbox::default());
         }
+
         let waits: Vec<Index> = self.once.waits().map(|(ticket, ..)| ticket).collect();
         self.machine.recover(time_us);
         self.machine.abandon(
@@ -189,7 +200,8 @@ impl<S: StateMachine> Group<S> {
     /// The others stay listed as learners until the operator replaces them. They are refused because of their cluster
     /// ID, and learn of the recovery from the attempts to connect.
     fn alone(&self, address: &str) -> Configuration {
-        let (own, mut addresses) = (self.raft.id(), self.raft.configuration().addresses.clone());
+        let own = self.raft.id();
+        let mut addresses = self.raft.configuration().addresses.clone();
         addresses.retain(|member, _| member.ordinal != own.ordinal);
         let learners = addresses.keys().copied().collect();
         addresses.insert(own, address.to_owned());

@@ -34,7 +34,9 @@ pub(super) struct Requests {
     by_group: BTreeSet<(GroupId, u64)>,
     /// When each request must be checked next.
     timers: BTreeSet<(Duration, u64)>,
+    /// Each pending command has a slot for its session. A free slot is used again.
     free_slots: BTreeSet<u32>,
+    /// The number of slots, free or not.
     slots: u32,
 }
 
@@ -43,6 +45,7 @@ struct Pending {
     group: GroupId,
     content: Content,
     deadline: Duration,
+    /// When the request must be checked next.
     timer: Duration,
     resend_after: Duration,
     /// The member to which the request was last forwarded.
@@ -107,12 +110,13 @@ impl Requests {
         if self.pending.len() >= limit {
             return None;
         }
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
+
+        let sequence = self.take_sequence();
         let (group, content) = match request {
             Request::Query { group, query } => (group, Content::Query { query }),
-            Request::Execute { group, key, command } => (group, self.execute(sequence, key, command)),
+            Request::Execute { group, key, command } => (group, self.wrap_command(sequence, key, command)),
         };
+
         let deadline = now + timeout;
         let timer = deadline.min(now + RESEND_FIRST);
         let pending = Pending {
@@ -127,6 +131,7 @@ impl Requests {
             logged: false,
             proposed_in: None,
         };
+
         self.timers.insert((timer, sequence));
         self.by_id.insert(id, sequence);
         self.by_group.insert((group, sequence));
@@ -134,7 +139,8 @@ impl Requests {
         Some(sequence)
     }
 
-    fn execute(&mut self, sequence: u64, key: Option<Key>, command: Bytes) -> Content {
+    /// Puts a command into an envelope with a new session.
+    fn wrap_command(&mut self, sequence: u64, key: Option<Key>, command: Bytes) -> Content {
         let slot = self.free_slots.pop_first().unwrap_or_else(|| {
             self.slots += 1;
             self.slots - 1
@@ -146,8 +152,14 @@ impl Requests {
 
     /// A session for a command of this member itself, whose answer nobody waits for.
     pub(super) fn unawaited_session(&mut self) -> Session {
+        let sequence = self.take_sequence();
+        Session { member: self.member, boots: self.boots, slot: u32::MAX, sequence }
+    }
+
+    fn take_sequence(&mut self) -> u64 {
+        let sequence = self.next_sequence;
         self.next_sequence += 1;
-        Session { member: self.member, boots: self.boots, slot: u32::MAX, sequence: self.next_sequence - 1 }
+        sequence
     }
 
     pub(super) fn count(&self) -> usize {
@@ -168,6 +180,7 @@ impl Requests {
         let Some(pending) = self.pending.get_mut(&sequence) else {
             return Step::Wait;
         };
+
         match leader {
             Leader::Unknown => Step::Wait,
             Leader::Here(term) => match &pending.content {
@@ -181,12 +194,14 @@ impl Requests {
             Leader::There(to) => {
                 pending.sent_to = Some(to);
                 pending.proposed_in = None;
+
                 let remaining = pending.deadline.saturating_sub(now).as_millis();
                 let timeout_ms = u32::try_from(remaining).unwrap_or(u32::MAX);
                 let request = match &pending.content {
                     Content::Execute { entry, .. } => Forwarded::Execute { entry: entry.clone() },
                     Content::Query { query } => Forwarded::Query { query: query.clone() },
                 };
+
                 // Each forward has its own ID, so that a refusal shows which forward is in no log. This holds because a
                 // frame is sent only once.
                 let id = self.next_sequence;
@@ -228,6 +243,7 @@ impl Requests {
         if self.pending.contains_key(&id) {
             return self.finish(id, result);
         }
+
         let sequence = self.forwards.remove(&id)?;
         if let Some(pending) = self.pending.get_mut(&sequence) {
             pending.forwards.retain(|forward| *forward != id);
@@ -290,7 +306,8 @@ impl Requests {
 
     /// Returns the requests that have passed their deadline, with their failures, and those that must be routed again.
     pub(super) fn due(&mut self, now: Duration) -> (Vec<(RequestId, Outcome)>, Vec<u64>) {
-        let (mut failed, mut retry) = (Vec::new(), Vec::new());
+        let mut failed = Vec::new();
+        let mut retry = Vec::new();
         while let Some((at, sequence)) = self.timers.first().copied() {
             if at > now {
                 break;
@@ -299,10 +316,12 @@ impl Requests {
             let Some(pending) = self.pending.get_mut(&sequence) else {
                 continue;
             };
+
             if pending.deadline <= now {
                 failed.extend(self.fail(sequence));
                 continue;
             }
+
             if pending.resend_after == RESEND_MAX {
                 // The command is probably waiting in the state machine. Proposing it again shows that its client is
                 // still waiting.
@@ -313,6 +332,7 @@ impl Requests {
             self.timers.insert((pending.timer, sequence));
             retry.push(sequence);
         }
+
         (failed, retry)
     }
 

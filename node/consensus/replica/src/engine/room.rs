@@ -1,9 +1,9 @@
 //! Refuses growth before the state outgrows the volume or the memory.
 //!
 //! The state of all groups together has a *capacity* on the volume, and one in memory, where blobs on disk do not count.
-//! A backlog may use most of each. The rest is kept for everything else,
-//! such as locks and idempotency keys, even if the backlog is larger than its share. The leader of a group
-//! decides by its own copy before it writes a command to the log, so members need not agree on the capacity.
+//! A backlog may use most of each. The rest is kept for everything else, such as locks and idempotency keys, even if the
+//! backlog is larger than its share. The leader of a group decides by its own copy before it writes a command to the log,
+//! so members need not agree on the capacity.
 //!
 //! A command is applied with its idempotency key, or refused. Commands that free resources have a reserve for their
 //! keys, in bytes and in the table of keys.
@@ -27,7 +27,9 @@ const KEYS_KEPT: usize = 16;
 /// What a member can still take.
 #[derive(Clone, Copy)]
 struct Room {
+    /// A command that adds to the backlog fits.
     backlog: bool,
+    /// A command that adds anything else fits.
     other: bool,
     /// The idempotency key of a command that frees resources fits.
     key: bool,
@@ -36,7 +38,8 @@ struct Room {
 impl<S: StateMachine> Engine<S> {
     /// Limit for the state of all groups in bytes, if the share of blobs on disk stays the same.
     pub(super) fn capacity_bytes(&self) -> u64 {
-        let (all, in_memory) = (self.size().bytes(), self.total(Group::memory_size).bytes());
+        let all = self.size().bytes();
+        let in_memory = self.total(Group::memory_size).bytes();
         let by_memory = u128::from(self.settings.state_bytes_max) * u128::from(all.max(1));
         let by_memory = u64::try_from(by_memory / u128::from(in_memory.max(1))).unwrap_or(u64::MAX);
         self.volume_capacity_bytes().min(by_memory)
@@ -75,31 +78,40 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
+    /// Fails with `NoSpace` if the bytes of the command do not fit, and with `Full` if the table of keys has no place.
     fn admit(&mut self, group: GroupId, entry: &Bytes) -> Result<(), Failure> {
         let room = self.room(entry.len() as u64);
         let group = self.groups.get(&group).ok_or(Failure::Unavailable)?;
-        let (keys, keys_max) = (group.keys_at_most(), group.keys_max());
+        let keys = group.keys_at_most();
+        let keys_max = group.keys_max();
         let has_few_keys = keys < keys_max - keys_max / KEYS_KEPT;
+
+        // Usually any command fits, so this one need not be decoded.
         if room.backlog && room.other && has_few_keys && !self.short_of_space {
             return Ok(());
         }
+
         let envelope = Envelope::decode(entry.clone()).ok_or(Failure::Unavailable)?;
         // A repeated request gets its first answer.
         if group.once.knows(&envelope) {
             return Ok(());
         }
+
         let has_key = envelope.key.is_some();
-        let (fits, fits_table) = if group.machine.may_grow(&envelope.command) {
+        let may_grow = group.machine.may_grow(&envelope.command);
+        let fits_capacity = if may_grow {
             let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
-            (fits && !self.short_of_space, has_few_keys)
+            fits && !self.short_of_space
         } else {
-            (!has_key || room.key || !group.knows_earlier_terms(), keys < keys_max)
+            !has_key || room.key || !group.knows_earlier_terms()
         };
-        if fits && (fits_table || !has_key) {
+        let fits_table = if may_grow { has_few_keys } else { keys < keys_max };
+        if fits_capacity && (fits_table || !has_key) {
             return Ok(());
         }
+
         self.refused_growth = true;
-        Err(if fits { Failure::Full } else { Failure::NoSpace })
+        Err(if fits_capacity { Failure::Full } else { Failure::NoSpace })
     }
 
     /// Whether `bytes` more would fit.
@@ -107,6 +119,7 @@ impl<S: StateMachine> Engine<S> {
         let arriving = bytes + self.groups.values().map(Group::arriving_bytes).sum::<u64>();
         let mut room = Room { backlog: self.can_write_snapshots(arriving), other: true, key: true };
         let key_bytes: u64 = self.groups.values().map(|group| group.once.key_bytes()).sum();
+
         for (capacity, size) in [
             (self.volume_capacity_bytes(), self.size()),
             (self.settings.state_bytes_max, self.total(Group::memory_size)),
@@ -123,7 +136,8 @@ impl<S: StateMachine> Engine<S> {
     /// Whether the free space is enough to write every group's snapshot again. The capacity leaves that much, unless
     /// other files share the volume.
     fn can_write_snapshots(&self, more_bytes: u64) -> bool {
-        let (mut growth, mut largest) = (more_bytes, 0);
+        let mut growth = more_bytes;
+        let mut largest = 0;
         for group in self.groups.values() {
             growth += group.size().bytes().saturating_sub(group.saved.state_bytes);
             largest = largest.max(group.memory_size().bytes());
@@ -140,7 +154,8 @@ impl<S: StateMachine> Group<S> {
 
     /// The size of the state, without the blobs on disk.
     pub(super) fn memory_size(&self) -> Size {
-        let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
+        let size = self.size();
+        let on_disk = self.machine.blobs().map_or(0, Blobs::disk_bytes);
         Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }
     }
 
@@ -156,7 +171,8 @@ impl<S: StateMachine> Group<S> {
             .saturating_add(self.once.key_count() + self.commands.len())
     }
 
-    /// Until then, the first attempt of a request may be in the log although its key is not known yet.
+    /// Whether all entries of earlier terms are applied. Until then, the first attempt of a request may be in the log
+    /// although its key is not known yet.
     fn knows_earlier_terms(&self) -> bool {
         self.raft.meta_at(self.applied).is_some_and(|meta| meta.last.term == self.raft.standing().term)
     }

@@ -36,7 +36,9 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn share(&mut self, now: Duration, id: GroupId, to: MemberId) {
         let chosen = group_to_take(self.groups.values().map(|group| (group.id, group.leader())), to);
         let Some(group) = self.groups.get_mut(&id).filter(|_| chosen == Some(id)) else { return };
-        let (raft, last) = (&group.raft, group.raft.last().index);
+
+        let raft = &group.raft;
+        let last = raft.last().index;
         let has_caught_up = raft.progress().get(&to).is_some_and(|peer| {
             peer.active && !peer.in_snapshot && last.0 <= peer.matched.0 + ENTRIES_BEHIND_MAX
         });

@@ -80,26 +80,31 @@ impl<S: StateMachine> Group<S> {
         join(&self.once.encode(), self.machine.snapshot())
     }
 
+    /// Writes a snapshot with the next batch if the log or the state calls for one. `wanted`: the caller has its own reason.
     pub(super) fn take_snapshot_if_due(&mut self, wanted: bool, out: &mut Outbox) {
-        let (after_bytes, state_bytes) = (self.settings.snapshot_after_bytes, self.size().bytes());
+        let after_bytes = self.settings.snapshot_after_bytes;
+        let state_bytes = self.size().bytes();
         // A large state is written again only when the log has grown in proportion, or when that frees half of its space.
-        let due = wanted
+        let is_due = wanted
             || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes * self.settings.log_percent / 100)
             || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16
             || self.has_too_many_entries()
             || self.blobs_need_snapshot();
-        let newer = self.snapshot_submitted < self.applied;
-        if !due || !newer || self.snapshot_pending.is_some() || self.skipped.is_some() {
+        let has_new_entries = self.snapshot_submitted < self.applied;
+        if !is_due || !has_new_entries || self.snapshot_pending.is_some() || self.skipped.is_some() {
             return;
         }
         let Some(meta) = self.raft.meta_at(self.applied) else {
             return;
         };
+
         self.log_bytes = 0;
         self.snapshot_submitted = meta.last.index;
         let data = self.encode_state();
         let saved = Saved { snapshot_bytes: data.len() as u64, state_bytes };
-        let (old_packs, (new_packs, packs)) = (files_of(&self.machine), self.new_packs());
+        let old_packs = files_of(&self.machine);
+        let (new_packs, packs) = self.new_packs();
+
         self.snapshot_pending = Some(OwnSnapshot { meta: meta.clone(), saved, old_packs, new_packs });
         out.records.push(Record::OwnSnapshot { group: self.id, meta, data, packs });
     }
@@ -139,7 +144,8 @@ impl<S: StateMachine> Group<S> {
         let own = self.snapshot_pending.take_if(|own| own.meta.last.index <= last);
         let Some(OwnSnapshot { meta, saved, mut old_packs, new_packs }) = own else { return };
         let index = meta.last.index;
-        // Otherwise a received snapshot has replaced it, perhaps before its packs were written.
+
+        // If the indexes differ, a received snapshot has replaced this one, perhaps before its packs were written.
         if index == last {
             if let Some(blobs) = self.machine.blobs_mut() {
                 blobs.written(&new_packs);
@@ -147,6 +153,7 @@ impl<S: StateMachine> Group<S> {
             old_packs.extend(new_packs.into_iter().map(|pack| pack.file));
             self.packs.saved(old_packs);
         }
+
         if self.raft.snapshot().last.index >= index {
             return;
         }
@@ -192,13 +199,16 @@ pub(super) fn join(once: &OnceWire, machine: Pieces) -> Pieces {
 
 fn split(mut state: Pieces) -> Result<(OnceWire, Pieces), CorruptSnapshot> {
     let corrupt = |error: DecodeError| CorruptSnapshot(format!("group: {error}"));
-    let (mut once, mut machine) = (OnceWire::default(), Pieces::default());
+    let mut once = OnceWire::default();
+    let mut machine = Pieces::default();
+
     while state.has_remaining() {
         let (tag, wire_type) = decode_key(&mut state).map_err(corrupt)?;
         if wire_type != WireType::LengthDelimited || ![ONCE, MACHINE].contains(&tag) {
             skip_field(wire_type, tag, &mut state, DecodeContext::default()).map_err(corrupt)?;
             continue;
         }
+
         let len = usize::try_from(decode_varint(&mut state).map_err(corrupt)?).unwrap_or(usize::MAX);
         if len > state.len() {
             return Err(CorruptSnapshot("group: the snapshot is incomplete".into()));

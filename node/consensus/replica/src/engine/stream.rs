@@ -10,7 +10,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::Pieces;
 use crate::blobs::{Content, Extent};
 
-/// No protobuf message starts with it. The number of packs follows (4 bytes), then the last key and the size of each.
+/// The first byte of the list. No protobuf message starts with it. The number of packs follows (4 bytes), then the last
+/// key and the size of each.
 const LIST: u8 = 0;
 const LIST_HEAD_BYTES: usize = 5;
 const LISTED_BYTES: usize = 16;
@@ -42,6 +43,7 @@ impl Source {
             list.put_u64_le(pack.last_key());
             list.put_u64_le(pack.bytes());
         }
+
         let plain = |data| [Content::Memory { slots: Vec::new(), data }];
         let parts = plain(list.freeze().into()).into_iter().chain(packs).chain(plain(snapshot));
         let parts = parts.scan(0, |end, part| {
@@ -71,7 +73,8 @@ impl Source {
     }
 
     pub(super) fn was_read(&mut self, number: u64, pack: Bytes) {
-        (self.read, self.is_reading) = (Some((number, pack)), false);
+        self.read = Some((number, pack));
+        self.is_reading = false;
     }
 }
 
@@ -123,15 +126,19 @@ impl Sink {
         if head.try_get_u8().ok()? != LIST {
             return Some(VecDeque::new());
         }
+
         let list_bytes =
             LIST_HEAD_BYTES as u64 + u64::from(head.try_get_u32_le().ok()?) * LISTED_BYTES as u64;
         if self.buffered() < list_bytes {
             return None;
         }
-        let (mut list, mut packs) = (self.pass(list_bytes), VecDeque::new());
+
+        let mut list = self.pass(list_bytes);
+        let mut packs = VecDeque::new();
         list.advance(LIST_HEAD_BYTES);
         while list.has_remaining() {
-            let (last_key, bytes) = (list.get_u64_le(), list.get_u64_le());
+            let last_key = list.get_u64_le();
+            let bytes = list.get_u64_le();
             if packs.is_empty() && Some(last_key) <= known_key {
                 drop(self.pass(bytes));
             } else {

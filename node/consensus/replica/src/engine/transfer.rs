@@ -115,10 +115,12 @@ impl<S: StateMachine> Group<S> {
     }
 
     fn send_chunks(&mut self, to: MemberId, out: &mut Outbox) {
-        let (group, term) = (self.id, self.raft.standing().term);
+        let group = self.id;
+        let term = self.raft.standing().term;
         let Some(outgoing) = self.outgoing.get_mut(&to) else {
             return;
         };
+
         let chunk_bytes = self.settings.chunk_bytes.min(CHUNK_BYTES_MAX);
         let total_bytes = outgoing.data.bytes();
         let window_end = (outgoing.window.acknowledged + WINDOW * chunk_bytes as u64).min(total_bytes);

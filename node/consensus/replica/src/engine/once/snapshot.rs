@@ -19,6 +19,7 @@ impl Once {
             let expires_ms = run.expires.map(|expires| expires.0);
             SessionsWire { ordinal, incarnation, boots: run.boots, slots, expires_ms }
         });
+
         let keys = self.keys.iter().map(|(name, key)| {
             let (ticket, body, expires_ms) = match &key.progress {
                 Progress::Pending(ticket) => (ticket.0, Bytes::new(), 0),
@@ -26,6 +27,7 @@ impl Once {
             };
             KeyWire { name: name.to_string(), digest: key.digest.to_vec(), ticket, body, expires_ms }
         });
+
         OnceWire { sessions: sessions.collect(), keys: keys.collect() }
     }
 
@@ -33,9 +35,11 @@ impl Once {
     pub(in crate::engine) fn decode(wire: OnceWire) -> Result<Self, CorruptSnapshot> {
         let corrupt = |what: &str| CorruptSnapshot(format!("sessions: {what}"));
         let mut once = Self::default();
+
         for sessions in wire.sessions {
             let member = decode_member(sessions.ordinal, sessions.incarnation);
             let member = member.ok_or_else(|| corrupt("invalid member"))?;
+
             let mut slots = BTreeMap::new();
             for slot in sessions.slots {
                 let session =
@@ -46,9 +50,11 @@ impl Once {
                 }
                 slots.insert(slot.number, Slot { sequence: slot.sequence, progress });
             }
+
             let expires = sessions.expires_ms.map(LogTime);
             once.runs.insert(member, Run { boots: sessions.boots, expires, slots });
         }
+
         for key in wire.keys {
             let digest = key.digest.try_into().map_err(|_| corrupt("invalid digest"))?;
             let name: Arc<str> = key.name.into();
