@@ -183,14 +183,17 @@ impl Executor<'_> {
         oids: &Oids,
     ) -> Result<Vec<Sent<'a>>, QueryError> {
         let has_own_time = self.transaction.has_own_time(connection);
-        let (mut out, mut parsed, mut sent) = (BytesMut::new(), HashSet::new(), Vec::new());
+        let mut out = BytesMut::new();
+        let mut parsed = HashSet::new();
+        let mut sent = Vec::new();
 
         for (planned, call) in all.iter().zip(calls) {
             let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } =
                 planned;
             self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
-            let is_late = statement.scan.timed && !has_own_time;
-            let rewritten = if is_late { shared_time(&statement.text, None) } else { None };
+
+            let needs_shared_time = statement.scan.timed && !has_own_time;
+            let rewritten = if needs_shared_time { shared_time(&statement.text, None) } else { None };
             let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
             let sql = rewritten.as_ref().unwrap_or(&statement.text);
             let request = Request { number, sql, types: &prepared.types(), bind };
@@ -212,7 +215,7 @@ impl Executor<'_> {
         Ok(sent)
     }
 
-    /// What can be seen without a plan.
+    /// Whether a statement can be part of a batch, as far as that can be seen without a plan.
     fn is_plain(&self, execution: Execution<'_>) -> bool {
         let statement = execution.statement;
         let is_query = statement.action == Action::Query

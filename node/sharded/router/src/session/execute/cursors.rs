@@ -28,7 +28,7 @@ const SCROLL: i32 = 0x02;
 const HOLD: i32 = 0x20;
 
 impl Executor<'_> {
-    /// `is_portal`: a portal of the protocol has its name.
+    /// `is_portal`: a portal of the protocol already has the cursor's name.
     pub(in crate::session) async fn declare(
         &mut self,
         execution: Execution<'_>,
@@ -37,8 +37,10 @@ impl Executor<'_> {
         let NodeEnum::DeclareCursorStmt(declare) = &execution.statement.node else {
             return Ok(String::new());
         };
-        let (name, options) = (&declare.portalname, declare.options);
+        let name = &declare.portalname;
+        let options = declare.options;
         let types = self.describe_to_client(execution).await?.parameters.clone();
+
         if options & HOLD == 0 && (!self.transaction.is_open() || self.transaction.is_pipeline()) {
             let why = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
@@ -54,13 +56,16 @@ impl Executor<'_> {
             let error = SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors");
             return Err(error.hint("Close unused cursors.").into());
         }
+
         let (start, query) = Outline::of(&execution.statement.text).split_after(Token::For).unzip();
         let prepared = Prepared::new(Some(read_part(query)?), types, false);
-        let Some(statement) = prepared.statement.as_ref().filter(|it| it.action == Action::Query) else {
+        let Some(statement) = prepared.statement.as_ref().filter(|query| query.action == Action::Query)
+        else {
             return Err(SqlError::unsupported("a cursor cannot have this statement", "Use SELECT.").into());
         };
         let (catalog, _) = self.plan(&prepared, statement).await?;
         self.transaction.begin(Kind::Statement);
+
         let timed = statement.scan.timed || catalog.timed;
         let reads_catalog = self.reads_catalog(statement).await?;
         let cursor = Cursor {
@@ -73,6 +78,7 @@ impl Executor<'_> {
             number: Some(self.transaction.savepoints_made()),
             ..Cursor::default()
         };
+
         self.opening = Some((format!("{} ", start.unwrap_or_default()), cursor));
         let inner = Execution { prepared: &prepared, statement, describe: Describe::Nothing, ..execution };
         let opened = Box::pin(self.query(inner)).await.map_err(without_position);
@@ -99,11 +105,13 @@ impl Executor<'_> {
         let bind = query.bind.with_results(Vec::new());
         let locking =
             if connections.len() > 1 { Request { number: None, bind: &bind, ..query } } else { request };
-        let (router, requests) = (self.context.router.clone(), vec![locking; connections.len()]);
+        let router = self.context.router.clone();
+        let requests = vec![locking; connections.len()];
         let (gate, oids) =
             self.bind_and_close_gate(&router, Spread::new(catalog, &requests, connections)).await?;
         // Only a cursor on one shard has its check here, and it needs no gate.
         self.stop_if_outdated()?;
+
         let mut instances = self.transaction.connections.several(connections);
         let opens = instances.iter_mut().zip(&oids).map(async |(instance, oids)| {
             if connections.len() > 1 {
@@ -159,8 +167,8 @@ impl Executor<'_> {
     ) -> Result<String, QueryError> {
         let Execution { statement, bind, mut describe, .. } = execution;
         let NodeEnum::FetchStmt(fetch) = &statement.node else { return Ok(String::new()) };
-        let (mut cursor, verb) =
-            (self.cursor(&fetch.portalname), if fetch.ismove { "MOVE" } else { "FETCH" });
+        let mut cursor = self.cursor(&fetch.portalname);
+        let verb = if fetch.ismove { "MOVE" } else { "FETCH" };
         // The shards get the extended protocol, in which BINARY has no effect.
         let is_binary = cursor.binary && describe == Describe::RowsOnly;
         let bind = &if is_binary { bind.with_results(vec![1]) } else { bind.clone() };
@@ -168,9 +176,11 @@ impl Executor<'_> {
             let request = Request { number: None, sql: &statement.text, types: &[], bind };
             return self.fetch_at(&cursor, shard, request, describe).await;
         }
+
         check_forward(fetch, &cursor)?;
         self.transaction.cursors.insert(fetch.portalname.clone(), Cursor { failed: true, ..cursor.clone() });
-        let (wanted, mut count) = (fetch.how_many.unsigned_abs(), 0);
+        let wanted = fetch.how_many.unsigned_abs();
+        let mut count = 0;
         loop {
             // A count in SQL has 32 bits.
             let rest = if fetch.how_many == i64::MAX { "ALL".into() } else { (wanted - count).to_string() };
@@ -178,11 +188,13 @@ impl Executor<'_> {
             let request = Request { number: None, sql: &sql, types: &[], bind };
             count +=
                 rows_of(&self.fetch_at(&cursor, cursor.shards[cursor.position], request, describe).await?);
+
             if count == wanted || cursor.position + 1 == cursor.shards.len() {
                 self.transaction.cursors.insert(fetch.portalname.clone(), cursor);
                 return Ok(format!("{verb} {count}"));
             }
-            (cursor.position, describe) = (cursor.position + 1, Describe::Nothing);
+            cursor.position += 1;
+            describe = Describe::Nothing;
         }
     }
 
@@ -193,10 +205,12 @@ impl Executor<'_> {
         request: Request<'_>,
         describe: Describe,
     ) -> Result<String, QueryError> {
-        let (connection, catalog) = (self.cursor_connection(cursor, shard).await?, self.catalog().await?);
+        let connection = self.cursor_connection(cursor, shard).await?;
+        let catalog = self.catalog().await?;
         let oids = self.context.oids(&catalog, connection.shard).await?;
         let instance = self.transaction.connections.get(connection)?;
         request.send(instance, &oids, false).await?;
+
         if cursor.reads_catalog {
             self.client.begin_filter(Filter::Definitions);
         }
@@ -208,7 +222,8 @@ impl Executor<'_> {
     }
 
     pub(super) async fn describe_fetch(&mut self, name: &str, sql: &str) -> Result<Description, QueryError> {
-        let (cursor, catalog) = (self.cursor(name), self.catalog().await?);
+        let cursor = self.cursor(name);
+        let catalog = self.catalog().await?;
         let connection = self.cursor_connection(&cursor, cursor.shards[cursor.position]).await?;
         self.ask_at(connection, sql, &[], &catalog).await
     }
@@ -229,7 +244,8 @@ impl Executor<'_> {
     }
 
     pub(in crate::session) async fn close_cursor(&mut self, name: &str) -> Result<(), QueryError> {
-        let (cursor, mut closed) = (self.cursor(name), Ok(()));
+        let cursor = self.cursor(name);
+        let mut closed = Ok(());
         self.transaction.cursors.remove(name);
         for shard in cursor.shards {
             let connection = self.cursor_connection(&Cursor::default(), shard).await?;

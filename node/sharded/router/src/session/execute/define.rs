@@ -39,7 +39,8 @@ impl Executor<'_> {
         execution: Execution<'_>,
         command: Command,
     ) -> Result<String, QueryError> {
-        let (statement, is_whole) = (execution.statement, self.context.router.shards.count() == 1);
+        let statement = execution.statement;
+        let has_one_shard = self.context.router.shards.count() == 1;
         if self.transaction.may_have_key() && command != Command::Lock {
             let catalog = self.catalog().await?;
             if self.transaction.shard_of_key(&catalog.schema).await?.is_some() {
@@ -47,13 +48,15 @@ impl Executor<'_> {
                 return Err(SqlError::unsupported(why, "Run it in another transaction.").into());
             }
         }
-        if is_whole && matches!(command, Command::Maintenance | Command::Lock) {
+
+        if has_one_shard && matches!(command, Command::Maintenance | Command::Lock) {
             self.context.check_space(&[0][..statement.adds_data().into()])?;
             return self.maintain(statement, &[0]).await;
         }
-        if !is_whole && !matches!(statement.node, NodeEnum::RefreshMatViewStmt(_)) {
+        if !has_one_shard && !matches!(statement.node, NodeEnum::RefreshMatViewStmt(_)) {
             return self.command(statement, command).await;
         }
+
         self.transaction.connections.settings.note_change();
         let tag = self.route(execution.of_command()).await?;
         if self.may_use_temporary(statement) {
@@ -62,6 +65,7 @@ impl Executor<'_> {
         Ok(tag)
     }
 
+    /// Runs the command on one shard after the other, in one transaction if PostgreSQL allows that.
     async fn command(&mut self, statement: &Statement, command: Command) -> Result<String, QueryError> {
         let settings = self.context.router.shards.settings.borrow().clone();
         let mut before =
@@ -71,6 +75,7 @@ impl Executor<'_> {
         if statement.adds_data() {
             self.context.check_space(&shards)?;
         }
+
         if self.may_use_temporary(statement)
             && let Some(tag) = self.temporary_command(&before.schema, statement, command).await?
         {
@@ -84,6 +89,7 @@ impl Executor<'_> {
         if command == Command::Maintenance || (command == Command::Lock && !self.transaction.is_open()) {
             return self.maintain(statement, &shards).await;
         }
+
         let is_checked = command == Command::Definition && self.context.direct.is_none();
         if is_checked && !before.snapshot.guarded {
             self.context.router.catalogs.align(&self.context.database, &settings, Effort::Quick).await?;
@@ -92,6 +98,7 @@ impl Executor<'_> {
         if is_checked {
             statement.check_foreign_keys(&before.schema)?;
         }
+
         self.transaction.begin(Kind::Statement);
         let invalid = self.invalid_indexes(statement, &shards).await?;
         self.transaction.connections.settings.note_change();
@@ -111,6 +118,7 @@ impl Executor<'_> {
             &before,
             statement.effects_of_command(&before.schema),
         );
+
         let mut tags = Vec::new();
         for connection in &connections {
             if only.is_none() {
@@ -127,38 +135,27 @@ impl Executor<'_> {
                     .query(&guard::add_constraint(&partition, Some(rule), connection.shard))
                     .await?;
             }
-            tags.push(
-                self.command_at(*connection, statement, time && !self.transaction.has_own_time(*connection))
-                    .await?,
-            );
+            let share_time = time && !self.transaction.has_own_time(*connection);
+            tags.push(self.command_at(*connection, statement, share_time).await?);
             if has_policies {
                 self.transaction.connections.get(*connection)?.queue(RESTORE_POLICIES)?;
             }
         }
+
         self.check_indexes(&shards, &invalid).await?;
         if is_checked {
             let mut instances = self.transaction.connections.several(&connections);
             let names = statement.scan.relations.iter().map(|(_, name)| &name[..]).collect();
-            let created = if let NodeEnum::CreateStmt(create) = &statement.node {
-                create.relation.as_ref()
-            } else {
-                None
-            };
-            let definition = Definition {
-                before: &before,
-                settings: &settings,
-                names,
-                created: created.map(|it| &it.relname[..]),
-            };
+            let definition =
+                Definition { before: &before, settings: &settings, names, created: created_table(statement) };
             let after = Arc::new(definition.finish(&mut instances).await?);
             check_new_columns(&before, &after, &mut instances[1..]).await?;
             self.transaction.note_definition(after);
         }
-        self.transaction
-            .connections
-            .several(&connections)
-            .into_iter()
-            .try_for_each(|instance| instance.queue(END_SCOPE))?;
+
+        for instance in self.transaction.connections.several(&connections) {
+            instance.queue(END_SCOPE)?;
+        }
         self.transaction.share_settings_of_code(self.client, connections[0]).await?;
         Ok(tags.swap_remove(0))
     }
@@ -177,6 +174,7 @@ impl Executor<'_> {
                 return self.command(&create, Command::Definition).await;
             }
         }
+
         self.command(&create, Command::Definition).await?;
         let prepared = Prepared::new(Some(insert.clone()), Vec::new(), false);
         let execution = Execution {
@@ -201,6 +199,7 @@ impl Executor<'_> {
         if share_time {
             sql = shared_time(&sql, None).unwrap_or(sql);
         }
+
         let instance = self.transaction.connections.get(connection)?;
         instance.notices.clear();
         let tag = instance.command(&sql).await;
@@ -209,6 +208,12 @@ impl Executor<'_> {
         }
         tag.map_err(|error| if sql == statement.text { error } else { without_position(error) })
     }
+}
+
+/// The name of the table, if the statement is CREATE TABLE.
+fn created_table(statement: &Statement) -> Option<&str> {
+    let NodeEnum::CreateStmt(create) = &statement.node else { return None };
+    create.relation.as_ref().map(|relation| &relation.relname[..])
 }
 
 fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog) -> std::io::Result<()> {
@@ -222,7 +227,7 @@ fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog
     instance.queue(BEGIN_SCOPE)
 }
 
-/// Each shard fills a new column from its own sequence. That is right only if the `others` than shard 0 have no rows.
+/// Each shard fills a new column from its own sequence. That is right only if the `others`, all shards but shard 0, have no rows.
 async fn check_new_columns(
     before: &Catalog,
     after: &Catalog,
@@ -235,8 +240,9 @@ async fn check_new_columns(
             continue;
         };
         let mut new =
-            table.columns.iter().filter(|new| earlier.columns.iter().all(|it| it.number != new.number));
+            table.columns.iter().filter(|new| earlier.columns.iter().all(|old| old.number != new.number));
         let Some(column) = new.find(|column| shape.central.contains(&column.name)) else { continue };
+
         // The table was written anew, so its size also shows rows that row security hides.
         let size = format!("pg_catalog.pg_relation_size({})", escape_literal(&table.path));
         let has_rows = format!("SELECT {size} > 0 OR EXISTS (SELECT FROM {})", table.path);

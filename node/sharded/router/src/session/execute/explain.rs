@@ -27,9 +27,11 @@ impl Executor<'_> {
             let why = "EXPLAIN with FORMAT is not supported in a statement on multiple shards";
             return Err(SqlError::unsupported(why, "Use EXPLAIN without this option.").into());
         }
+
         let types = &self.describe_to_client(planned.execution).await?.parameters;
         let analyzed =
             if options.runs && strategy.is_some() { Some(self.analyze(planned, types).await?) } else { None };
+
         let list = shards.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let how = match strategy {
             None => "",
@@ -46,6 +48,7 @@ impl Executor<'_> {
         } else {
             format!("Route: shards {list}: {how}")
         });
+
         if let Some(lines) = analyzed {
             for line in lines {
                 self.line(line);
@@ -60,6 +63,7 @@ impl Executor<'_> {
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
         }
+
         let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
         let readers =
             if matches!(strategy, Some(Strategy::Broadcast)) { &connections } else { &connections[..1] };

@@ -36,7 +36,7 @@ pub(super) struct Fetched {
     pub(super) filled: Filled,
     /// A hash of the rows that does not depend on their order.
     pub(super) hash: u64,
-    /// That of the rows of the statement's target, if they have restricted another source.
+    /// The hash of the rows of the statement's target, if they have restricted another source.
     pub(super) target_hash: Option<u64>,
     /// See [`Fetch::proof`].
     proof: Option<String>,
@@ -49,10 +49,10 @@ pub(super) struct Fetching<'a> {
     pub(super) types: &'a [u32],
     /// The connections to the statement's shards. The first has the tables that are not sharded.
     pub(super) connections: &'a [Connection],
-    /// Those that will run the statement.
+    /// The connections that will run the statement.
     pub(super) readers: &'a [Connection],
     described: HashMap<String, Vec<Column>>,
-    /// Replaces that of the catalog.
+    /// Replaces the schema of the catalog.
     schema: Option<Schema>,
     pub(super) options: FetchOptions,
     pub(super) plan: Fetch,
@@ -85,10 +85,12 @@ impl Executor<'_> {
     ) -> Result<String, QueryError> {
         let statement = planned.execution.statement;
         let sql = self.with_shared_time(statement)(statement.text.clone());
-        let (filled, home) =
-            (self.fetch_to_home(planned, &sql, types, connections).await?, &connections[..1]);
+        let filled = self.fetch_to_home(planned, &sql, types, connections).await?;
+
+        let home = &connections[..1];
         self.secure_sequences(planned.plan.effects, home[0])?;
         let restore = self.avoid_loops(planned, &filled, home[0]).await?;
+
         let is_held = self.opening.as_ref().is_some_and(|(_, cursor)| cursor.hold);
         let tag = if self.analysis.is_some() {
             Box::pin(self.analyze_last(planned.catalog, home[0], filled.request()))
@@ -110,6 +112,7 @@ impl Executor<'_> {
             relay(self.client, instance, &Oids::default(), None, Describe::Nothing).await
         }
         .map_err(not_rewritable)?;
+
         if let Some(sql) = restore {
             self.transaction.connections.get(home[0])?.queue(&sql)?;
         }
@@ -124,14 +127,17 @@ impl Executor<'_> {
         let scan = &execution.statement.scan;
         // The query must not see that its isolation level has changed.
         let may_notice = scan.functions.contains("current_setting");
-        (plan.reads
+        let can_get_snapshot = plan.reads
             && !may_notice
             && scan.relations.len() > 1
             && !self.transaction.is_open()
-            && self.opening.is_none())
-        .then_some(())?;
+            && self.opening.is_none();
+        if !can_get_snapshot {
+            return None;
+        }
+
         let path = |(_, name): &(String, String)| {
-            Some(&catalog.schema.shapes.get(name).filter(|it| it.is_plain)?.path[..])
+            Some(&catalog.schema.shapes.get(name).filter(|shape| shape.is_plain)?.path[..])
         };
         Some(scan.relations.iter().map(path).collect::<Option<Vec<_>>>()?.join(", "))
     }
@@ -300,8 +306,8 @@ impl Executor<'_> {
         let arrived = Box::pin(self.read_with_second_chance(fetching)).await?;
         self.set_reporting(planned, connections, false)?;
 
-        let stored: Vec<Stored> = arrived.iter().map(|it| it.spool.stored).collect();
-        let is_in_parameters = stored.iter().all(|it| it.batches == 0);
+        let stored: Vec<Stored> = arrived.iter().map(|source| source.spool.stored).collect();
+        let is_in_parameters = stored.iter().all(|source| source.batches == 0);
         let with_batches = if is_in_parameters { None } else { Some(self.plan_with(fetching, &stored)?) };
         let plan = with_batches.as_ref().unwrap_or(&fetching.plan);
         let target = plan.target().map(|target| &arrived[target.at]);
@@ -348,13 +354,13 @@ fn check_settings(planned: Planned<'_>) -> Result<(), SqlError> {
     });
     // PostgreSQL's own settings, such as `role` and `TimeZone`, count without being asked for.
     let changes_builtin =
-        !scan.setting_parameters.is_empty() || !scan.settings.iter().all(|it| is_custom_setting(it));
+        !scan.setting_parameters.is_empty() || !scan.settings.iter().all(|name| is_custom_setting(name));
     let mut used = catalog
         .snapshot
         .relations
         .iter()
-        .filter(|it| scan.relations.iter().any(|(_, name)| *name == it.name));
-    if reads_settings || (changes_builtin && used.any(|it| it.view || it.secured)) {
+        .filter(|relation| scan.relations.iter().any(|(_, name)| *name == relation.name));
+    if reads_settings || (changes_builtin && used.any(|relation| relation.view || relation.secured)) {
         let why =
             "a statement on multiple shards cannot change a setting that its views or policies may read";
         return Err(SqlError::unsupported(why, "Change the setting in a statement of its own."));
@@ -373,11 +379,16 @@ pub(super) fn not_rewritable(error: QueryError) -> QueryError {
     }
 
     let codes = [SqlState::SYNTAX_ERROR, SqlState::GROUPING_ERROR, SqlState::UNDEFINED_COLUMN];
-    // Such as `aclitem`.
-    let lacks_format = matches!(&error, QueryError::Postgres(body) if ["getTypeBinaryOutputInfo", "array_send"].contains(&&field_of(body, Field::Routine)[..]));
+    // Some types have no binary format, such as `aclitem`.
+    let lacks_format = matches!(
+        &error,
+        QueryError::Postgres(body)
+            if ["getTypeBinaryOutputInfo", "array_send"].contains(&&field_of(body, Field::Routine)[..])
+    );
     if is_in_function || !(lacks_format || codes.contains(&error.code())) {
         return error;
     }
+
     let why = format!("this statement is not supported with rows of several shards: {}", error.describe());
     SqlError::unsupported(why, "Restrict every sharded table to one value of its sharding column.").into()
 }

@@ -1,4 +1,8 @@
-//! Runs a SELECT on multiple shards.
+//! Runs a SELECT on multiple shards, in one of three ways:
+//!
+//! - `Rows`: the client gets the rows of one shard after the other.
+//! - `Merged`: each shard computes a partial result, and one PostgreSQL combines them.
+//! - `Fetched`: shard 0 runs the statement with rows of the others (`fetch`). This also replaces a merge that is refused.
 
 use std::sync::Arc;
 
@@ -25,7 +29,7 @@ use crate::session::transaction::Kind;
 const MERGED_BYTES_MAX: usize = 16 << 20;
 
 impl Executor<'_> {
-    /// A read outside of a transaction is repeated on the primaries if an instance fails.
+    /// Runs the query. A read outside of a transaction is repeated on the primaries if an instance fails.
     pub(super) async fn gather(
         &mut self,
         planned: Planned<'_>,
@@ -33,67 +37,29 @@ impl Executor<'_> {
         shards: &[u16],
     ) -> Result<String, QueryError> {
         let description = self.describe_to_client(planned.execution).await?;
-        let (is_own, mark) = (!self.transaction.is_open(), self.client.mark());
-        let (mut access, mut tries) = (self.access(planned.plan.reads), 0);
-        if self.opening.is_some()
-            && matches!(strategy, Strategy::Rows)
-            && planned.execution.statement.reads_statistics()
-        {
-            let why = "a cursor cannot call this function for quartet.activity or quartet.tables";
-            return Err(SqlError::unsupported(why, "Run the query without a cursor.").into());
-        }
-        let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
-        let cannot_merge =
-            matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type);
-        if cannot_merge
-            || (matches!(strategy, Strategy::Rows)
-                && self.opening.as_ref().is_some_and(|(_, cursor)| cursor.scroll))
-        {
+        let is_own = !self.transaction.is_open();
+        let mark = self.client.mark();
+        let mut access = self.access(planned.plan.reads);
+
+        self.check_cursor_on_statistics(planned, strategy)?;
+        if self.must_fetch_instead(planned, strategy, &description) {
             strategy = &Strategy::Fetched;
         }
         if planned.execution.statement.adds_data() {
             self.context.check_space(&[0])?;
         }
+
         let mut tables = self.tables_for_snapshot(planned);
+        let mut tries = 0;
         loop {
             let is_fetched = matches!(strategy, Strategy::Fetched);
             let may_write = is_fetched && !planned.plan.reads;
             self.transaction.begin(if may_write { Kind::Statement } else { Kind::Read(access) });
-            let first = (is_fetched && shards.first() != Some(&0)).then_some(0);
-            let shards: Vec<u16> = first.into_iter().chain(shards.iter().copied()).collect();
-            let read = async {
-                if let Some(tables) = tables.as_ref().filter(|_| is_fetched) {
-                    self.transaction.lock_for_snapshot(&shards, access, tables).await?;
-                    self.has_locked = true;
-                }
-                let connections = self.transaction.enter(&shards, access, planned.needs()).await?;
-                if !may_lock_targets(planned) && (is_fetched || !self.checks_at_start(planned)) {
-                    self.confirm_catalog(planned, &connections).await?;
-                }
-                self.confirm_replicas(planned, strategy, &connections).await?;
-                self.transaction.before_code(
-                    &connections,
-                    planned.execution.statement,
-                    planned.execution.bind,
-                    planned.catalog,
-                    planned.plan.effects,
-                );
-                let settings = self.transaction.settings_before(&connections, planned.plan.effects).await?;
-                let tag = match strategy {
-                    Strategy::Merged(merge) => {
-                        self.try_merge(planned, merge, &description, &connections).await?
-                    }
-                    Strategy::Fetched => {
-                        self.run_fetched(planned, &description.parameters, &connections).await?
-                    }
-                    _ => self.stream(planned, &description, &connections).await?,
-                };
-                if planned.plan.effects.changes_session() {
-                    self.transaction.share_changes(self.client, &connections, &settings).await?;
-                }
-                Ok(tag)
-            };
-            let read: Result<String, QueryError> = read.await;
+            let missing_home = (is_fetched && shards.first() != Some(&0)).then_some(0);
+            let shards: Vec<u16> = missing_home.into_iter().chain(shards.iter().copied()).collect();
+
+            let read =
+                self.gather_once(planned, strategy, &description, &shards, access, tables.as_deref()).await;
             let has_locked = std::mem::take(&mut self.has_locked);
             let error = match read {
                 // LOCK needs a privilege on the whole table, and the query only on its columns.
@@ -120,12 +86,82 @@ impl Executor<'_> {
                 Err(error) if is_own && !may_write => without_position(error),
                 read => return read.map_err(without_position),
             };
+
             tries += 1;
             if !self.may_repeat(&error, tries) || !self.client.withdraw(mark) {
                 return Err(error);
             }
             self.transaction.roll_back(self.client).await;
             access = Access::Write;
+        }
+    }
+
+    /// One attempt of [`Self::gather`]. `tables` are from [`Self::tables_for_snapshot`].
+    async fn gather_once(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        description: &Description,
+        shards: &[u16],
+        access: Access,
+        tables: Option<&str>,
+    ) -> Result<String, QueryError> {
+        let is_fetched = matches!(strategy, Strategy::Fetched);
+        if let Some(tables) = tables.filter(|_| is_fetched) {
+            self.transaction.lock_for_snapshot(shards, access, tables).await?;
+            self.has_locked = true;
+        }
+
+        let connections = self.transaction.enter(shards, access, planned.needs()).await?;
+        if !may_lock_targets(planned) && (is_fetched || !self.checks_at_start(planned)) {
+            self.confirm_catalog(planned, &connections).await?;
+        }
+        self.confirm_replicas(planned, strategy, &connections).await?;
+
+        self.transaction.before_code(
+            &connections,
+            planned.execution.statement,
+            planned.execution.bind,
+            planned.catalog,
+            planned.plan.effects,
+        );
+        let settings = self.transaction.settings_before(&connections, planned.plan.effects).await?;
+
+        let tag = match strategy {
+            Strategy::Merged(merge) => self.try_merge(planned, merge, description, &connections).await?,
+            Strategy::Fetched => self.run_fetched(planned, &description.parameters, &connections).await?,
+            _ => self.stream(planned, description, &connections).await?,
+        };
+
+        if planned.plan.effects.changes_session() {
+            self.transaction.share_changes(self.client, &connections, &settings).await?;
+        }
+        Ok(tag)
+    }
+
+    fn check_cursor_on_statistics(&self, planned: Planned<'_>, strategy: &Strategy) -> Result<(), SqlError> {
+        if self.opening.is_some()
+            && matches!(strategy, Strategy::Rows)
+            && planned.execution.statement.reads_statistics()
+        {
+            let why = "a cursor cannot call this function for quartet.activity or quartet.tables";
+            return Err(SqlError::unsupported(why, "Run the query without a cursor."));
+        }
+        Ok(())
+    }
+
+    /// A merge moves each column in an array, and a cursor over several shards cannot scroll.
+    fn must_fetch_instead(
+        &self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        description: &Description,
+    ) -> bool {
+        let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
+        match strategy {
+            Strategy::Merged(_) => !description.columns.iter().all(has_array_type),
+            Strategy::Rows => self.opening.as_ref().is_some_and(|(_, cursor)| cursor.scroll),
+            _ => false,
         }
     }
 
@@ -195,6 +231,7 @@ impl Executor<'_> {
         Ok(())
     }
 
+    /// Passes on the rows of one shard after the other.
     async fn stream(
         &mut self,
         planned: Planned<'_>,
@@ -204,6 +241,7 @@ impl Executor<'_> {
         let Execution { statement, bind, .. } = planned.execution;
         let sql = self.with_shared_time(statement)(statement.text.clone());
         let request = Request { number: None, sql: &sql, types: &description.parameters, bind };
+
         if self.opening.is_some() {
             return self.open_cursor(planned.catalog, request, connections).await;
         }
@@ -213,11 +251,13 @@ impl Executor<'_> {
         if self.is_in_parts(planned) {
             return self.open_parts(planned, request, connections).await;
         }
+
         for connection in &connections[1..] {
             // Its rows wait unread for as long as those of the shards before it take.
             self.transaction.connections.get(*connection)?.queue("SET LOCAL tcp_user_timeout = 0")?;
         }
         self.start(planned, request, connections).await?;
+
         let mut count = 0;
         for connection in connections {
             self.take_turn(planned, *connection).await?;
@@ -236,6 +276,7 @@ impl Executor<'_> {
         connections: &[Connection],
     ) -> Result<String, QueryError> {
         self.set_reporting(planned, connections, true)?;
+
         let mut count = 0;
         for connection in connections {
             if self.analysis.is_some() {
@@ -248,6 +289,7 @@ impl Executor<'_> {
             request.send(instance, &oids, false).await?;
             count += rows_of(&relay(self.client, instance, &oids, None, Describe::Nothing).await?);
         }
+
         self.set_reporting(planned, connections, false)?;
         Ok(format!("SELECT {count}"))
     }
@@ -277,29 +319,36 @@ impl Executor<'_> {
         connections: &[Connection],
     ) -> Result<String, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
-        let (timed, mut types) = (self.with_shared_time(statement), description.parameters.clone());
+        let timed = self.with_shared_time(statement);
+        let mut types = description.parameters.clone();
+
+        // Each shard computes a partial result.
         let sql = timed(statement.depth.with_stack(|| merge.partial(&description.columns))?);
         let binary = bind.with_results(vec![1]);
         let partial = Request { number: None, sql: &sql, types: &types, bind: &binary };
         self.start(planned, partial, connections).await?;
-        let (mut space_left, mut responses) =
-            (if statement.scan.locks { BUFFER_LIMIT } else { MERGED_BYTES_MAX }, Vec::new());
+
+        let mut space_left = if statement.scan.locks { BUFFER_LIMIT } else { MERGED_BYTES_MAX };
+        let mut responses = Vec::new();
         for connection in connections {
             self.take_turn(planned, *connection).await?;
             let instance = self.transaction.connections.get(*connection)?;
             responses.push(buffer(&mut self.client.out, instance, &Oids::default(), &mut space_left).await?);
         }
         if self.analysis.is_some() {
-            self.count_moved(responses.iter().map(|it| it.rows.len()).sum());
+            self.count_moved(responses.iter().map(|response| response.rows.len()).sum());
             self.note_line(format!("  Merge from each shard: {sql}"));
             for connection in connections.iter().filter(|_| can_read_twice(planned)) {
                 Box::pin(self.analyze_again(catalog, *connection, partial)).await?;
             }
         }
+
+        // The first shard combines the partial results. It gets each of their columns as an array parameter.
         let (Some(connection), Some(first)) = (connections.first(), responses.first()) else {
             return Ok(String::new());
         };
-        let (columns, oids) = (first.columns.clone(), self.context.oids(catalog, connection.shard).await?);
+        let columns = first.columns.clone();
+        let oids = self.context.oids(catalog, connection.shard).await?;
         let sql = timed(statement.depth.with_stack(|| {
             merge.combined(&description.columns, &columns, types.len() + 1, Stored::default())
         })?);
@@ -309,30 +358,37 @@ impl Executor<'_> {
         }
         let bind = bind.and(arrays(responses, &columns)?);
         let request = Request { number: None, sql: &sql, types: &types, bind: &bind };
+
         if self.analysis.is_some() {
             return Box::pin(self.analyze_last(catalog, *connection, request)).await.map(|_| String::new());
         }
-        let check = |found: &[Column]| {
-            let is_same = found.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid));
-            let why = "an expression has a different result type on multiple shards";
-            is_same
-                .then_some(())
-                .ok_or_else(|| SqlError::unsupported(why, "Cast it to the type that you need."))
-        };
         if self.opening.is_some() {
-            check(&self.ask_at(*connection, &sql, &types, catalog).await?.columns)?;
-            let names: Vec<_> = description.columns.iter().map(|it| escape_identifier(&it.name)).collect();
+            check_column_types(&self.ask_at(*connection, &sql, &types, catalog).await?.columns, description)?;
+            let names: Vec<_> =
+                description.columns.iter().map(|column| escape_identifier(&column.name)).collect();
             let sql = format!("SELECT * FROM ({sql}) AS merged ({})", names.join(", "));
             return self.open_cursor(catalog, Request { sql: &sql, ..request }, &[*connection]).await;
         }
+
         let instance = self.transaction.connections.get(*connection)?;
         request.send(instance, &oids, false).await?;
         space_left = BUFFER_LIMIT;
         let combined = buffer(&mut self.client.out, instance, &oids, &mut space_left).await?;
-        check(&combined.columns)?;
+        check_column_types(&combined.columns, description)?;
         for body in combined.rows {
             Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
         }
         Ok(combined.tag)
     }
+}
+
+/// The combined result must have the types with which the client's statement was described.
+fn check_column_types(combined: &[Column], description: &Description) -> Result<(), SqlError> {
+    let described = description.columns.iter().map(|column| column.oid);
+    if combined.iter().map(|column| column.oid).eq(described) {
+        return Ok(());
+    }
+
+    let why = "an expression has a different result type on multiple shards";
+    Err(SqlError::unsupported(why, "Cast it to the type that you need."))
 }

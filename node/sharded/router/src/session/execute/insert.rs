@@ -1,4 +1,8 @@
 //! Runs an INSERT whose rows shard 0 must compute first.
+//!
+//! 1. Shard 0 runs a query that computes the rows.
+//! 2. The router sorts the rows by their keys, into one [`Spool`] for each shard.
+//! 3. Each shard runs an INSERT that reads the rows of its spool.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +34,11 @@ impl Executor<'_> {
         had_at_most_drawn: bool,
     ) -> Result<String, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
-        let (schema, description) = (&catalog.schema, self.describe_to_client(planned.execution).await?);
-        let (evaluation, types) = (Evaluation::new(schema, statement)?, &description.parameters);
+        let description = self.describe_to_client(planned.execution).await?;
+        let types = &description.parameters;
+        let evaluation = Evaluation::new(&catalog.schema, statement)?;
         self.transaction.begin(Kind::Statement);
+
         let mut width = 0;
         if let Some(probe) = statement.depth.with_stack(|| evaluation.probe())? {
             let first = self.transaction.enter_for_more(&[0], false).await?[0];
@@ -41,11 +47,13 @@ impl Executor<'_> {
         let statements =
             |stored| statement.depth.with_stack(|| evaluation.statements(width, types.len() + 1, stored));
         let (query, insert) = statements(Stored::default())?;
-        let (spools, homeless) = self.evaluate(planned, &evaluation, &query, types).await?;
+
+        let (spools, key_error) = self.evaluate(planned, &evaluation, &query, types).await?;
         self.count_moved(spools.values().map(|(spool, _)| spool.stored.rows).sum());
         if spools.len() > 1 {
             evaluation.table.check_triggers()?;
         }
+
         let mut parts = Vec::new();
         for (shards, (spool, rows)) in spools {
             let sql = if spool.stored.batches == 0 { insert.clone() } else { statements(spool.stored)?.1 };
@@ -65,7 +73,7 @@ impl Executor<'_> {
         let tag = self
             .change(planned, parts)
             .await
-            .map_err(|error| homeless.filter(|_| guard::is_violation(&error)).map_or(error, Into::into))?;
+            .map_err(|error| key_error.filter(|_| guard::is_violation(&error)).map_or(error, Into::into))?;
         if has_only_drawn {
             self.transaction.note_only_draws();
         }
@@ -81,8 +89,13 @@ impl Executor<'_> {
         types: &[u32],
     ) -> Result<(Spools, Option<SqlError>), QueryError> {
         let (filled, home, effects) = self.start_query(planned, sql, types).await?;
-        let (table, portal) = (evaluation.table, filled.bind.server_portal());
-        let returns = matches!(&planned.execution.statement.node, NodeEnum::InsertStmt(it) if it.returning_clause.is_some());
+        let table = evaluation.table;
+        let portal = filled.bind.server_portal();
+        let has_returning = matches!(
+            &planned.execution.statement.node,
+            NodeEnum::InsertStmt(insert) if insert.returning_clause.is_some()
+        );
+
         let shards_of = |shard| {
             if table.placement.sharding.is_some() {
                 vec![shard]
@@ -91,20 +104,26 @@ impl Executor<'_> {
             }
         };
         let no_rows = || (Spool::new(&[evaluation.carrier()]), Vec::new());
-        let (mut spools, mut homeless, mut positions, mut has_more) = (Spools::new(), None, 0.., true);
+
+        let mut spools = Spools::new();
+        let mut key_error = None;
+        let mut positions = 0..;
+        let mut has_more = true;
         while has_more {
             self.context.handle.interrupts.check()?;
             let add = |key: Option<Bytes>, row| {
                 // Without a place, the constraint of shard 0 rejects the row.
                 let place = table.place(key.as_deref().and_then(|key| std::str::from_utf8(key).ok()));
-                let shard = place.map_err(|error| homeless = homeless.take().or(Some(error))).unwrap_or(0);
+                let shard = place.map_err(|error| key_error = key_error.take().or(Some(error))).unwrap_or(0);
                 let (spool, rows) = spools.entry(shards_of(shard)).or_insert_with(no_rows);
-                rows.extend(positions.next().filter(|_| returns));
+                rows.extend(positions.next().filter(|_| has_returning));
                 spool.push(row)
             };
+
             let instance = self.transaction.connections.get(home)?;
             request_rows(instance, portal, REQUESTED_ROWS).await?;
             has_more = read_rows(&mut self.client.out, instance, portal, add).await?;
+
             let is_full = spools.values().map(|(spool, _)| spool.held_bytes).sum::<usize>() > HELD_BYTES_MAX;
             for (shards, (spool, _)) in &mut spools {
                 if is_full || (!has_more && spool.stored.batches > 0) {
@@ -113,13 +132,14 @@ impl Executor<'_> {
                 }
             }
         }
+
         if spools.is_empty() {
             spools.insert(shards_of(0), no_rows());
         }
         if effects.changes_session() {
             self.transaction.pass_on_settings(self.client, home).await?;
         }
-        Ok((spools, homeless))
+        Ok((spools, key_error))
     }
 
     /// Opens a portal for the query on shard 0.
@@ -129,12 +149,14 @@ impl Executor<'_> {
         sql: &str,
         types: &[u32],
     ) -> Result<(Filled, Connection, Effects), QueryError> {
-        let (Planned { execution, catalog, .. }, query) = (planned, plan::read_one(sql)?);
+        let Planned { execution, catalog, .. } = planned;
+        let query = plan::read_one(sql)?;
         let plan = plan::plan(&catalog.schema, &query)?;
         if catalog.schema.changes_distributed(&query.scan) {
             let why = "INSERT with computed rows cannot change a sharded or reference table in WITH";
             return Err(SqlError::unsupported(why, "Run the statements separately.").into());
         }
+
         let mut shards = match &plan.route {
             Route::Sharded { keys, .. } => {
                 keys.shards(&catalog.schema, Parameters { bind: execution.bind, types })
@@ -159,6 +181,7 @@ impl Executor<'_> {
         filled.bind = in_portal(filled.bind.with_results(vec![1]));
         let restore = self.avoid_loops(planned, &filled, connections[0]).await?;
         self.secure_sequences(plan.effects, connections[0])?;
+
         let instance = self.transaction.connections.get(connections[0])?;
         // The request for the first rows reads the response.
         filled.request().send(instance, &Oids::default(), false).await?;

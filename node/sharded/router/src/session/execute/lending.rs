@@ -31,7 +31,8 @@ impl Executor<'_> {
             let why = "with quartet.key, a cursor cannot run code that uses a sequence or EXECUTE";
             return Err(SqlError::unsupported(why, "Run the query without a cursor.").into());
         }
-        // It must run to its end before it is checked.
+
+        // The statement must run to its end before it is checked.
         let bind = &planned.execution.bind.and(Vec::new());
         let planned = Planned { execution: Execution { bind, ..planned.execution }, ..planned };
         let connection = self.transaction.enter(&[shard], Access::Write, planned.needs()).await?[0];
@@ -42,12 +43,14 @@ impl Executor<'_> {
             planned.catalog,
             planned.plan.effects,
         );
+
         // A built statement could call the shard's own `nextval` for an identity, and keep that value.
         let identities = if code.has_any(Effects::DYNAMIC) { "off" } else { "on" };
         self.transaction
             .connections
             .get(connection)?
             .queue(&format!("SET LOCAL quartet.lending = {identities}; SAVEPOINT quartet_loan"))?;
+
         let was_in_parts = std::mem::replace(&mut self.client.in_parts, true);
         let done = self.run_until_enough(planned, connection).await;
         self.client.in_parts = was_in_parts;
@@ -59,7 +62,8 @@ impl Executor<'_> {
         planned: Planned<'_>,
         connection: Connection,
     ) -> Result<String, QueryError> {
-        let (mut loans, mark) = (Loans::new(), self.client.mark());
+        let mut loans = Loans::new();
+        let mark = self.client.mark();
         for _ in 0..ATTEMPTS_MAX {
             let wish = match self.run_at(planned, connection).await {
                 Err(QueryError::Postgres(body))
@@ -77,12 +81,14 @@ impl Executor<'_> {
                     return checked.map(|_| tag).inspect_err(|_| _ = self.client.withdraw(mark));
                 }
             };
+
             let values = loans.entry(escape_identifier(&field_of(&wish, Field::Constraint))).or_default();
             if !self.client.withdraw(mark) || values.len() >= VALUES_MAX {
                 break;
             }
             let count = if values.len() < SINGLE_VALUES { 1 } else { values.len() };
             values.extend(self.borrow_values(&field_of(&wish, Field::Hint), count).await?);
+
             let instance = self.transaction.connections.get(connection)?;
             instance.query("ROLLBACK TO quartet_loan").await?;
             for (cursor, values) in &loans {
@@ -90,12 +96,14 @@ impl Executor<'_> {
                 instance.queue(&format!("DECLARE {cursor} SCROLL CURSOR FOR SELECT * FROM pg_catalog.unnest('{{{values}}}'::bigint[])"))?;
             }
         }
+
         let why = format!("with quartet.key, a statement can take at most {VALUES_MAX} values of a sequence");
         Err(SqlError::unsupported(why, "Do the work in several statements.").into())
     }
 
     async fn borrow_values(&mut self, sequence: &str, count: usize) -> Result<Vec<String>, QueryError> {
-        let (home, name) = (self.transaction.enter_for_more(&[0], false).await?[0], escape_literal(sequence));
+        let home = self.transaction.enter_for_more(&[0], false).await?[0];
+        let name = escape_literal(sequence);
         self.secure_sequences(Effects::SEQUENCE, home)?;
         // `currval` must not return a value that was not used.
         let forget = if count > 1 { "; DISCARD SEQUENCES" } else { "" };

@@ -25,12 +25,15 @@ impl Executor<'_> {
             sql,
             types,
         ));
-        let (oids, mark) = (self.context.oids(planned.catalog, connection.shard).await?, self.client.mark());
+
+        let oids = self.context.oids(planned.catalog, connection.shard).await?;
+        let mark = self.client.mark();
         let check = self.check_in_request(planned, connection);
         let instance = self.transaction.connections.get(connection)?;
         Request { number: Some(number), sql, types, bind }
             .send_checked(instance, &oids, false, check, planned.execution.describe)
             .await?;
+
         match relay(self.client, instance, &oids, Some(number), planned.execution.describe).await {
             Err(error) if depends_on_text(&error) && self.client.withdraw(mark) => {
                 instance.close(number);

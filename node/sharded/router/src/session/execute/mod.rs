@@ -1,4 +1,39 @@
 //! Executes one statement: plans it, sends it to the shards and returns the result.
+//!
+//! A query or a change of rows takes this path:
+//!
+//! 1. [`Executor::run_query`] gets the statement with its parameters, as an [`Execution`].
+//! 2. `replan` surrounds the following steps. It repeats them if a shard has a newer catalog than the plan.
+//! 3. [`Executor::route`] gets the plan. `prepared` keeps it until the catalog changes.
+//! 4. [`Executor::run_planned`] computes the shards from the plan's keys and the parameters.
+//! 5. For one shard, `one_shard` sends the client's own text.
+//! 6. For several, [`Executor::on_several_shards`] follows the planner's [`Strategy`], as the table shows.
+//! 7. `response` writes the requests to the shards, and passes their rows on. Each step returns the command tag.
+//!
+//! | strategy | file | what happens |
+//! |---|---|---|
+//! | `Rows`, `Merged` | `gather` | each shard runs the query. The rows are passed on, or one PostgreSQL combines them |
+//! | `Fetched` | `gather`, `fetch` | the needed rows move to shard 0, which runs the statement |
+//! | `Modify`, `Identical`, `Split`, `Local` | `modify` | each shard changes its own rows |
+//! | `Broadcast` | `modify`, `broadcast` | each shard changes its own rows, with fetched rows of the others |
+//! | `Evaluated` | `insert` | shard 0 computes the new rows, and each row goes to its shard |
+//!
+//! The *home* is the shard with the tables that are not sharded. That is shard 0, unless the session has direct access
+//! to another shard.
+//!
+//! The other files serve these steps, or only some statements:
+//!
+//! | subject | files |
+//! |---|---|
+//! | the same commits in the snapshots of all shards | `together` |
+//! | fetched rows | `sources` reads them, `spool` and `arrays` carry them; `caution`, `estimates`, `namesakes` |
+//! | several executions in one request | `batch` |
+//! | results that are read in parts | `cursors`, `parts` |
+//! | sequences | `draw`, `lending` |
+//! | statements that are rewritten first | `views`, `now`, `lookup`, `introspect` |
+//! | DDL and maintenance | `define`, `journal`, `maintain` |
+//! | EXPLAIN | `explain`, `analysis` |
+//! | other commands and objects | `copy`, `arguments` (of EXECUTE), `cancel`, `large_objects`, `temporary` |
 
 mod analysis;
 mod arguments;
@@ -58,7 +93,7 @@ use super::transaction::{Kind, Transaction};
 use crate::guard;
 use crate::instance::QueryError;
 
-/// Exists for one request of the client.
+/// The parts of a session that a statement needs. It exists for one request of the client.
 pub(super) struct Executor<'a> {
     context: &'a Context,
     client: &'a mut Client,
@@ -75,7 +110,7 @@ pub(super) struct Executor<'a> {
     has_locked: bool,
     /// While a statement runs whose catalog must be checked.
     attempt: Option<replan::Attempt>,
-    /// The error after which the statement has become cautious.
+    /// The error after which the statement has become cautious: see `caution`.
     first_error: Option<Bytes>,
 }
 
@@ -134,7 +169,7 @@ impl<'a> Executor<'a> {
     /// Runs a statement that needs a plan.
     pub(super) async fn run_query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         match self.query(execution).await {
-            // PostgreSQL's own objections come first.
+            // If PostgreSQL rejects the statement too, the client gets that error instead of the router's refusal.
             Err(error) if is_refusal(&error) => {
                 if !execution.prepared.is_described() {
                     Box::pin(self.describe(execution.prepared)).await?;
@@ -153,13 +188,16 @@ impl<'a> Executor<'a> {
         prepared: &Prepared,
     ) -> Result<String, QueryError> {
         let Some(inner) = &prepared.statement else { return self.run_at_home(execution).await };
-        let ((catalog, own), (_, of_inner)) =
-            (self.plan(execution.prepared, execution.statement).await?, self.plan(prepared, inner).await?);
-        let plan = Plan { route: Route::FirstShard, reads: false, effects: own.effects | of_inner.effects };
+        let (catalog, outer_plan) = self.plan(execution.prepared, execution.statement).await?;
+        let (_, inner_plan) = self.plan(prepared, inner).await?;
+        let effects = outer_plan.effects | inner_plan.effects;
+        let plan = Plan { route: Route::FirstShard, reads: false, effects };
+
         self.temporary.extend(execution.statement.scan.temporary.clone());
         self.transaction.begin(Kind::Statement);
         let home = self.transaction.enter_for_more(&[0], false).await?[0];
         self.transaction.note_effects(&[home], inner, execution.bind, &catalog, plan.effects);
+
         self.transaction.connections.get(home)?.prepare_as(name, &inner.text, prepared.types()).await?;
         let tag = self
             .on_one_shard(Planned { execution: execution.of_command(), catalog: &catalog, plan: &plan }, 0)
@@ -168,7 +206,7 @@ impl<'a> Executor<'a> {
         tag
     }
 
-    /// Runs a statement that needs none.
+    /// Runs a statement that needs no plan.
     pub(super) async fn run_at_home(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let plan = Plan { route: Route::FirstShard, reads: false, effects: Effects::default() };
         let planned = Planned { execution, catalog: &Catalog::default(), plan: &plan };
@@ -189,10 +227,11 @@ impl<'a> Executor<'a> {
         self.client.column_types = execution.prepared.column_types().filter(|_| is_query);
     }
 
-    /// `quartet.activity` shows who has filled the pool, and a cancel frees a place. So both must work then.
+    /// `quartet.activity` shows who has filled the pool, and a cancel frees a place. So both must work when it is full.
     fn allow_reserve_for(&mut self, statement: &Statement) {
-        let helps = statement.scan.functions.contains("quartet.activity") || statement.only_cancels();
-        if helps && !self.transaction.is_open() {
+        let helps_with_full_pool =
+            statement.scan.functions.contains("quartet.activity") || statement.only_cancels();
+        if helps_with_full_pool && !self.transaction.is_open() {
             self.transaction.connections.allow_reserve();
         }
     }
@@ -201,18 +240,21 @@ impl<'a> Executor<'a> {
     async fn run_once(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let replaced = self.without_now(execution).await?;
         let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
-            replaced.as_ref().map(|(it, bind)| (&**it, bind))
+            replaced.as_ref().map(|(prepared, bind)| (&**prepared, bind))
         else {
             return self.route(execution).await;
         };
+
         Box::pin(self.route(Execution { prepared, statement, bind, ..execution }))
             .await
             .map_err(without_position)
     }
 
+    /// Plans and runs the statement, and keeps track of the session's temporary relations.
     async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let (catalog, plan) = self.choose_plan(execution).await?;
         let planned = Planned { execution, catalog: &catalog, plan: &plan };
+
         if self.may_use_temporary(execution.statement) {
             Box::pin(self.check_temporary(&catalog.schema, execution.statement)).await?;
             // The catalog does not say which code a temporary relation runs.
@@ -222,12 +264,13 @@ impl<'a> Executor<'a> {
         }
 
         let tag = self.run_planned(planned).await?;
-        let may_create = plan.effects.has_any(Effects::DYNAMIC)
+
+        let may_create_temporary = plan.effects.has_any(Effects::DYNAMIC)
             || matches!(execution.statement.node, NodeEnum::CallStmt(_));
         // With `quartet.key`, code runs on the shard of the key, and must not bring shard 0 into the transaction.
         let is_for_key = matches!(plan.route, Route::Sharded { keys: Keys::Shard(_), .. })
             && self.transaction.may_have_key();
-        if may_create && !is_for_key {
+        if may_create_temporary && !is_for_key {
             Box::pin(self.read_temporary()).await?;
         }
         Ok(tag)
@@ -248,6 +291,7 @@ impl<'a> Executor<'a> {
         self.plan(execution.prepared, execution.statement).await
     }
 
+    /// `None` if no `quartet.key` applies to the statement.
     async fn plan_for_key(
         &mut self,
         execution: Execution<'_>,
@@ -269,12 +313,14 @@ impl<'a> Executor<'a> {
         Ok(execution.prepared.types())
     }
 
+    /// Finds the shards of the plan, and runs the statement there.
     async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
         let schema = &catalog.schema;
         if plan.effects.changes_session() || may_commit(statement) {
             self.transaction.begin(Kind::Statement);
         }
+
         let (keys, needs_first) = match &plan.route {
             Route::FirstShard if self.keeps_journal(planned) => {
                 return Box::pin(self.run_with_journal(planned)).await;
@@ -287,9 +333,11 @@ impl<'a> Executor<'a> {
             }
             Route::Sharded { keys, needs_first } => (keys, *needs_first),
         };
+
         let types = self.parameter_types(planned.execution).await?;
         let parameters = Parameters { bind, types: &types };
         let shards = keys.shards(schema, parameters);
+
         let done = match shards[..] {
             [_] if statement.action == Action::Explain => {
                 Box::pin(self.explain(planned, None, &shards)).await
@@ -302,6 +350,8 @@ impl<'a> Executor<'a> {
                 Box::pin(self.on_several_shards(planned, &strategy, &shards)).await
             }
         };
+
+        // If a guard has rejected a row because its key has no shard, the client gets that reason.
         done.map_err(|error| {
             let cause = guard::is_violation(&error).then(|| keys.without_shard(schema, parameters));
             cause.flatten().map_or(error, Into::into)
@@ -347,7 +397,7 @@ fn lacks_types(Execution { prepared, bind, .. }: Execution<'_>) -> bool {
     (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0))
 }
 
-/// Whether it can end transactions, if it runs outside of a block.
+/// Whether the statement can end transactions, if it runs outside of a transaction block.
 fn may_commit(statement: &Statement) -> bool {
     matches!(statement.node, NodeEnum::DoStmt(_) | NodeEnum::CallStmt(_))
 }

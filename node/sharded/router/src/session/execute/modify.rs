@@ -31,7 +31,7 @@ pub(super) struct Part {
 }
 
 impl Executor<'_> {
-    /// `shards`: the shards to use; for INSERT, the shard of each row.
+    /// Gives each shard its part of the statement. `shards`: the shards to use; for INSERT, the shard of each row.
     pub(super) async fn modify(
         &mut self,
         planned: Planned<'_>,
@@ -42,9 +42,13 @@ impl Executor<'_> {
         let types = &self.describe_to_client(planned.execution).await?.parameters;
         self.transaction.begin(Kind::Statement);
         let timed = self.with_shared_time(statement);
+
         if let Strategy::Split(insert) = strategy {
             let mut by_shard: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
-            shards.iter().enumerate().for_each(|(row, shard)| by_shard.entry(*shard).or_default().push(row));
+            for (row, shard) in shards.iter().enumerate() {
+                by_shard.entry(*shard).or_default().push(row);
+            }
+
             let part = |(shard, rows): (u16, Vec<usize>)| {
                 let sql = timed(statement.depth.with_stack(|| insert.with_rows(&rows))?);
                 Ok(Part { shard, filled: Filled::new(sql, types, bind), rows })
@@ -52,6 +56,7 @@ impl Executor<'_> {
             let parts = by_shard.into_iter().map(part).collect::<Result<_, SqlError>>()?;
             return self.change(planned, parts).await;
         }
+
         let sql = timed(statement.text.clone());
         if !is_broadcast_with_rows(planned, strategy) {
             return self.change_each(planned, &Filled::new(sql, types, bind), shards).await;
@@ -59,6 +64,7 @@ impl Executor<'_> {
         self.broadcast(planned, &sql, types, shards).await
     }
 
+    /// Runs an INSERT whose query returns only rows of its own shard.
     /// The shards work at the same time. The gate stays closed until all have their snapshots.
     pub(super) async fn insert_locally(
         &mut self,
@@ -70,10 +76,13 @@ impl Executor<'_> {
         let types = &self.describe_to_client(planned.execution).await?.parameters;
         self.context.check_space(shards)?;
         self.transaction.begin(Kind::Statement);
+
         let filled = Filled::new(self.with_shared_time(statement)(self.last_step(sql)), types, bind);
         let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
         self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
-        let (router, requests) = (self.context.router.clone(), vec![filled.request(); shards.len()]);
+
+        let router = self.context.router.clone();
+        let requests = vec![filled.request(); shards.len()];
         let (gate, oids) = self
             .bind_and_close_gate(&router, Spread::new(catalog, &requests, &connections))
             .await
@@ -83,22 +92,25 @@ impl Executor<'_> {
             instances.iter_mut().zip(&oids).map(|(instance, oids)| start(instance, requests[0], oids));
         let started = futures::future::join_all(starts.collect::<Vec<_>>()).await;
         gate.open().await?;
-        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
+
+        let mut space_left = BUFFER_LIMIT;
+        let mut responses = Vec::new();
         for ((instance, oids), ended) in instances.into_iter().zip(&oids).zip(started) {
             responses.push(match ended? {
                 Some(response) => response,
                 None => buffer(&mut self.client.out, instance, oids, &mut space_left).await?,
             });
         }
+
         if let Some(analysis) = &mut self.analysis {
-            shards
-                .iter()
-                .zip(&mut responses)
-                .try_for_each(|(shard, plan)| analysis.add_plan("", *shard, plan))?;
+            for (shard, response) in shards.iter().zip(&mut responses) {
+                analysis.add_plan("", *shard, response)?;
+            }
         }
         Ok(self.send_rows(responses, Vec::new()))
     }
 
+    /// Runs the same statement on each of the shards.
     pub(super) async fn change_each(
         &mut self,
         planned: Planned<'_>,
@@ -121,6 +133,7 @@ impl Executor<'_> {
         if execution.statement.adds_data() {
             self.context.check_space(&shards)?;
         }
+
         let connections = self.transaction.enter(&shards, Access::Write, planned.needs()).await?;
         self.transaction.before_code(
             &connections,
@@ -130,38 +143,54 @@ impl Executor<'_> {
             plan.effects,
         );
         let settings = self.transaction.settings_before(&connections, plan.effects).await?;
-        let is_copied = matches!(plan.route, Route::AllShards(_));
-        if is_copied {
+        let is_reference_table = matches!(plan.route, Route::AllShards(_));
+        if is_reference_table {
             self.transaction.note_change_of_copies(catalog);
         }
-        let (mut space_left, mut responses, mut digests) = (BUFFER_LIMIT, Vec::new(), Vec::new());
+
+        let mut space_left = BUFFER_LIMIT;
+        let mut responses = Vec::new();
+        let mut digests = Vec::new();
         // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
         for (connection, part) in connections.iter().zip(&parts) {
             let oids = self.context.oids(catalog, connection.shard).await?;
             self.context.handle.interrupts.check()?;
             let sql = self.last_step(&part.filled.sql);
             let instance = self.transaction.connections.get(*connection)?;
-            let repeated = &mut BytesMut::new();
-            let notices = if is_copied && !responses.is_empty() { repeated } else { &mut self.client.out };
-            if is_copied {
+
+            // All copies of a reference table give the same response, so the client gets only the first.
+            let is_repetition = is_reference_table && !responses.is_empty();
+            let discarded = &mut BytesMut::new();
+            let notices = if is_repetition { discarded } else { &mut self.client.out };
+            if is_reference_table {
                 instance.queue(BEGIN_COPIES)?;
                 space_left = BUFFER_LIMIT;
             }
+
             Request { sql: &sql, ..part.filled.request() }.send(instance, &oids, false).await?;
             let mut response =
                 buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
-            self.analysis.iter_mut().try_for_each(|it| it.add_plan("", part.shard, &mut response))?;
-            if !response.rows.is_empty() && !self.client.can_read(response.columns.iter().map(|it| it.oid)) {
+            if let Some(analysis) = &mut self.analysis {
+                analysis.add_plan("", part.shard, &mut response)?;
+            }
+            if !response.rows.is_empty()
+                && !self.client.can_read(response.columns.iter().map(|column| column.oid))
+            {
                 return Err(changed_result().into());
             }
+
             note_tag(instance, catalog, &response.tag);
-            if is_copied {
+            if is_reference_table {
                 digests.push((response.tag.clone(), instance.value(END_COPIES).await?));
             }
-            responses.extend((!is_copied || responses.is_empty()).then_some(response));
+            if !is_repetition {
+                responses.push(response);
+            }
         }
+
         if digests.iter().any(|digest| *digest != digests[0]) {
-            return Err(copies_differ(digests.iter().all(|(tag, _)| *tag == digests[0].0)).into());
+            let same_count = digests.iter().all(|(tag, _)| *tag == digests[0].0);
+            return Err(copies_differ(same_count).into());
         }
         if plan.effects.changes_session() {
             self.transaction.share_changes(self.client, &connections, &settings).await?;
@@ -169,16 +198,19 @@ impl Executor<'_> {
         Ok(self.send_rows(responses, parts.into_iter().flat_map(|part| part.rows).collect()))
     }
 
-    /// Returns the tag with the sum of the row counts. `positions`: the original position of each row.
+    /// Sends the rows of RETURNING to the client, and returns the tag with the sum of the row counts.
+    /// `positions`: the original position of each row.
     fn send_rows(&mut self, responses: Vec<Buffered>, positions: Vec<usize>) -> String {
         let count = responses.iter().map(|response| rows_of(&response.tag)).sum();
         let tag = with_rows(responses.first().map_or("", |response| &response.tag), count);
+
         let mut rows: Vec<Bytes> = responses.into_iter().flat_map(|response| response.rows).collect();
         if positions.len() == rows.len() {
             let mut sorted: Vec<_> = positions.into_iter().zip(rows).collect();
             sorted.sort_by_key(|(position, _)| *position);
             rows = sorted.into_iter().map(|(_, row)| row).collect();
         }
+
         for body in rows {
             Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
         }
@@ -191,13 +223,14 @@ pub(super) fn is_broadcast_with_rows(planned: Planned<'_>, strategy: &Strategy) 
     matches!(strategy, Strategy::Broadcast) && planned.execution.statement.scan.relations.len() > 1
 }
 
-/// Returns when `quartet.started` has run. With the response, if the statement has ended without it.
+/// Sends the request, and returns `None` when `quartet.started` has run. If the statement ends without that, returns its response.
 async fn start(
     instance: &mut Instance,
     request: Request<'_>,
     oids: &Oids,
 ) -> Result<Option<Buffered>, QueryError> {
     request.send(instance, oids, false).await?;
+
     let mut response = Buffered::default();
     while let Some(frame) = instance.next_message().await? {
         match frame.tag {

@@ -27,11 +27,13 @@ impl Executor<'_> {
         if !says_now(execution) || self.catalog().await?.schema.shards < 2 {
             return Ok(None);
         }
+
         let literals = now_literals(&statement.text);
         if literals.len() > LITERALS_MAX {
             let why = format!("a statement can contain the literal 'now' at most {LITERALS_MAX} times");
             return Err(SqlError::unsupported(why, "Use now(), or a parameter.").into());
         }
+
         let types = self.describe(prepared).await?.parameters.clone();
         self.transaction.begin(Kind::Statement);
         let shard = if self.may_use_temporary(statement) {
@@ -42,17 +44,18 @@ impl Executor<'_> {
         let connection =
             self.transaction.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
         let time = self.transaction.transaction_time().await?.replace('T', " ");
+
         let parameters: Vec<usize> = parameters_with_now(bind).collect();
-        let (mut text, mut bind) = (statement.text.clone(), bind.clone());
+        let mut text = statement.text.clone();
+        let mut bind = bind.clone();
         for literal in literals.into_iter().rev() {
             if self.is_time(connection, &text, &literal, &types).await? {
                 text.replace_range(literal, &format!("'{time}'"));
             }
         }
-        for at in parameters
-            .into_iter()
-            .filter(|at| types.get(*at).is_some_and(|oid| TIME_TYPES.iter().any(|it| it.oid() == *oid)))
-        {
+
+        let is_time_type = |oid: &u32| TIME_TYPES.iter().any(|time_type| time_type.oid() == *oid);
+        for at in parameters.into_iter().filter(|at| types.get(*at).is_some_and(is_time_type)) {
             bind.values[at] = Some(time.clone().into());
         }
         Ok(Some((Prepared::new(plan::read(&text)?.pop(), types, false), bind)))
@@ -66,7 +69,8 @@ impl Executor<'_> {
         literal: &Range<usize>,
         types: &[u32],
     ) -> Result<bool, QueryError> {
-        let (mut probe, catalog) = (text.to_owned(), self.catalog().await?);
+        let mut probe = text.to_owned();
+        let catalog = self.catalog().await?;
         probe.replace_range(literal.clone(), "'quartet'");
         self.transaction.connections.get(connection)?.queue("SAVEPOINT quartet")?;
         let parsed = self.ask_at(connection, &probe, types, &catalog).await;

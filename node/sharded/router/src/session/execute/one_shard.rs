@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use pg_query::NodeEnum;
-use quartet_pgwire::Delivery;
-use quartet_plan::{self as plan, Action, Effects, shared_time};
+use quartet_pgwire::{Bind, Delivery};
+use quartet_plan::{self as plan, Action, Effects, Statement, shared_time};
 
 use super::response::{
     self, Describe, Request, is_changed_result, may_be_from_delay, relay, without_position,
@@ -15,6 +15,9 @@ use crate::instance::{QueryError, outcome_unknown};
 use crate::session::connections::{Access, Connection};
 use crate::session::transaction::Kind;
 use crate::topology::Role;
+
+/// How often a read is tried if it loses its connection.
+const TRIES_MAX: u32 = 3;
 
 impl Executor<'_> {
     /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
@@ -27,22 +30,27 @@ impl Executor<'_> {
         if execution.statement.adds_data() {
             self.context.check_space(&[shard])?;
         }
+
         if shard > 0 && self.transaction.is_confined_to(shard) {
             let code = plan::effects_for_key(&catalog.schema, execution.statement);
             if code.has_any(Effects::SEQUENCE | Effects::DYNAMIC) {
                 return Box::pin(self.run_with_loans(planned, shard, code)).await;
             }
         }
-        let (mut access, mut tries) = (self.access(plan.reads), 0);
+
+        let mut access = self.access(plan.reads);
         let mut needs = planned.needs();
         needs.snapshot = execution.statement.action != Action::FirstShard;
-        // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
+        // The values that a SELECT draws from sequences may go to another shard: see `draw`.
+        // A change on shard 0 writes WAL there anyway.
         let draws = plan.effects.has_any(Effects::SEQUENCE)
             && matches!(execution.statement.node, NodeEnum::SelectStmt(_))
             && catalog.schema.shards > 1;
         if draws {
             self.transaction.begin(Kind::Statement);
         }
+
+        let mut tries = 0;
         loop {
             let connection = self.transaction.enter(&[shard], access, needs).await?[0];
             if draws {
@@ -55,30 +63,34 @@ impl Executor<'_> {
                 catalog,
                 plan.effects,
             );
+
             let mark = self.client.mark();
             let error = match self.run_at(planned, connection).await {
                 Err(error) if plan.reads && !self.transaction.is_open() => error,
                 done => return done,
             };
+
             tries += 1;
-            let is_late =
+            let is_replica_late =
                 connection.role == Role::Replica && may_be_from_delay(&error) && !self.has_mismatch();
-            let is_lost = matches!(error, QueryError::ConnectionLost(_)) && tries < 3;
-            if !(is_late || is_lost) || !self.client.withdraw(mark) {
+            let may_reconnect = matches!(error, QueryError::ConnectionLost(_)) && tries < TRIES_MAX;
+            let may_repeat = is_replica_late || may_reconnect;
+            if !may_repeat || !self.client.withdraw(mark) {
                 return Err(error);
             }
-            if is_late {
+            if is_replica_late {
                 access = Access::Write;
             }
         }
     }
 
+    /// Sends the statement once on this connection, and passes the response on to the client.
     pub(super) async fn run_at(
         &mut self,
         planned: Planned<'_>,
         connection: Connection,
     ) -> Result<String, QueryError> {
-        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
+        let Planned { execution: Execution { prepared, statement, describe, .. }, catalog, plan } = planned;
         if connection.role == Role::Replica {
             Box::pin(self.confirm_names(planned, connection)).await?;
         }
@@ -87,33 +99,20 @@ impl Executor<'_> {
         {
             return Ok(tag);
         }
-        let is_late = statement.scan.timed && !self.transaction.has_own_time(connection);
-        let rewritten = is_late.then(|| shared_time(&statement.text, None)).flatten();
+
+        let needs_shared_time = statement.scan.timed && !self.transaction.has_own_time(connection);
+        let rewritten = if needs_shared_time { shared_time(&statement.text, None) } else { None };
         let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
-        // PostgreSQL checks the columns only of statements that it has prepared itself.
-        let is_prepared = number.is_some_and(|number| {
-            self.transaction.connections.get(connection).is_ok_and(|it| it.prepared.contains(&number))
-        });
-        if prepared.is_described() && (!is_prepared || prepared.has_old_description(catalog, None)) {
+        if self.must_confirm_columns(planned, connection, number) {
             Box::pin(self.describe(prepared)).await?;
         }
         self.expect_columns(planned.execution);
-        let (oids, types) = (self.context.oids(catalog, connection.shard).await?, prepared.types());
-        // Only a Query returns the rows of a rule's SELECT, and leaves no entry in `pg_cursors`.
-        let is_query = catalog.schema.shards == 1
-            && describe == Describe::RowsOnly
-            && !prepared.named
-            && types.is_empty()
-            && bind.delivery == Delivery::Whole
-            && bind.results.is_empty()
-            && !statement.text.contains('\\');
-        let mut bind = Cow::Borrowed(bind);
-        if is_query {
-            bind.to_mut().delivery = Delivery::Simple;
-        }
-        let bind = &*bind;
-        let request =
-            Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
+
+        let oids = self.context.oids(catalog, connection.shard).await?;
+        let types = prepared.types();
+        let bind = bind_for_shard(planned, &types);
+        let sql = rewritten.as_ref().unwrap_or(&statement.text);
+        let request = Request { number, sql, types: &types, bind: &bind };
         if self.opening.is_some() {
             Box::pin(self.queue_check(planned, connection)).await?;
             return Box::pin(self.open_cursor(catalog, request, &[connection])).await;
@@ -121,41 +120,41 @@ impl Executor<'_> {
         if self.is_in_parts(planned) {
             return Box::pin(self.open_parts(planned, request, &[connection])).await;
         }
+
         let commits = !plan.reads && !self.transaction.is_open();
-        let is_free =
+        // Code can commit only outside of a transaction block, so the router first ends its own.
+        let code_may_commit =
             may_commit(statement) && self.transaction.is_single_statement() && !self.keeps_journal(planned);
         let check = self.check_in_request(planned, connection);
         let instance = self.transaction.connections.get(connection)?;
-        if is_free {
+        if code_may_commit {
             instance.queue("COMMIT")?;
         }
         request.send_checked(instance, &oids, commits && is_sync(instance), check, describe).await?;
+
         let mut tag = relay(self.client, instance, &oids, number, describe).await;
         response::note_tag(instance, catalog, tag.as_deref().unwrap_or_default());
         if plan.effects.has_any(Effects::DYNAMIC) {
             // The code may have run DEALLOCATE ALL.
             instance.forget_checks();
         }
+
         if commits && tag.as_ref().is_err_and(is_changed_result) {
             let why = "the statement has run, but a change of the schema has given its result other columns";
             tag = Err(outcome_unknown(connection.shard, why).into());
         }
-        if commits || is_free {
+        if commits || code_may_commit {
             tag = confirmed(instance, tag).await;
         }
-        if is_free && tag.is_ok() {
-            // The commit of this transaction waits until a replica has those of the code, whatever that has set.
-            let begun = instance
-                .query(&format!("BEGIN; {}", if is_sync(instance) { draw::WRITE_WAL } else { "" }))
-                .await;
+        if code_may_commit && tag.is_ok() {
+            let begun = instance.query(&begin_after_code(is_sync(instance))).await;
             let unknown = |error: QueryError| outcome_unknown(connection.shard, &error.describe());
             begun.map_err(unknown)?;
             Box::pin(self.transaction.end_statement(self.client)).await.map_err(unknown)?;
         }
+
         let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
-        if commits
-            && (statement.scan.writes || !statement.returns_result() || !statement.scan.functions.is_empty())
-        {
+        if commits && may_have_written(statement) {
             self.transaction.connections.record_positions(&[connection]).await;
         }
         if plan.effects.changes_session() {
@@ -163,4 +162,50 @@ impl Executor<'_> {
         }
         Ok(tag)
     }
+
+    /// Whether the statement must be described again, because its columns may have changed.
+    fn must_confirm_columns(
+        &mut self,
+        planned: Planned<'_>,
+        connection: Connection,
+        number: Option<u64>,
+    ) -> bool {
+        // PostgreSQL checks the columns only of statements that it has prepared itself.
+        let is_prepared = number.is_some_and(|number| {
+            self.transaction
+                .connections
+                .get(connection)
+                .is_ok_and(|instance| instance.prepared.contains(&number))
+        });
+        let prepared = planned.execution.prepared;
+        prepared.is_described() && (!is_prepared || prepared.has_old_description(planned.catalog, None))
+    }
+}
+
+/// The client's Bind. In a database with one shard, a simple Query of the client stays a simple Query.
+fn bind_for_shard<'a>(planned: Planned<'a>, types: &[u32]) -> Cow<'a, Bind> {
+    let Execution { prepared, statement, bind, describe } = planned.execution;
+    // Only a Query returns the rows of a rule's SELECT, and leaves no entry in `pg_cursors`.
+    let is_query = planned.catalog.schema.shards == 1
+        && describe == Describe::RowsOnly
+        && !prepared.named
+        && types.is_empty()
+        && bind.delivery == Delivery::Whole
+        && bind.results.is_empty()
+        && !statement.text.contains('\\');
+
+    let mut bind = Cow::Borrowed(bind);
+    if is_query {
+        bind.to_mut().delivery = Delivery::Simple;
+    }
+    bind
+}
+
+/// Begins a transaction whose commit waits until a replica has the commits of the code, whatever the code has set.
+fn begin_after_code(is_synchronous: bool) -> String {
+    format!("BEGIN; {}", if is_synchronous { draw::WRITE_WAL } else { "" })
+}
+
+fn may_have_written(statement: &Statement) -> bool {
+    statement.scan.writes || !statement.returns_result() || !statement.scan.functions.is_empty()
 }

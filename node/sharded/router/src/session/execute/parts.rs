@@ -43,12 +43,15 @@ impl Executor<'_> {
         let name: Arc<str> = format!("quartet_{}", LAST_NUMBER.fetch_add(1, Ordering::Relaxed)).into();
         let mut bind = request.bind.clone();
         bind.delivery = Delivery::Portal(name.clone());
-        let (request, mut sources) = (Request { bind: &bind, ..request }, Vec::new());
+        let request = Request { bind: &bind, ..request };
+
+        let mut sources = Vec::new();
         for connection in connections {
             let oids = self.context.oids(planned.catalog, connection.shard).await?;
             self.transaction.connections.get(*connection)?.close_portal_after(&name);
             sources.push(Source { connection: *connection, name: name.clone(), oids });
         }
+
         if let [Source { connection, oids, .. }] = &sources[..] {
             let check = self.check_in_request(planned, *connection);
             let instance = self.transaction.connections.get(*connection)?;
@@ -75,13 +78,17 @@ impl Executor<'_> {
             self.transaction
                 .enter(&[connection.shard], Access::Write, Needs { snapshot: false, time: false })
                 .await?;
-            let (mut request, left) = (BytesMut::new(), u64::from(limit).saturating_sub(rows));
+
+            let left = u64::from(limit).saturating_sub(rows);
+            let mut request = BytesMut::new();
             frontend::describe(Subject::Portal.into(), name, &mut request)?;
             frontend::execute(name, i32::try_from(left).unwrap_or(0), &mut request)?;
             frontend::sync(&mut request);
             let instance = self.transaction.connections.get(*connection)?;
             instance.send(&request).await?;
-            let (mut types, mut has_more) = (Vec::new(), false);
+
+            let mut types = Vec::new();
+            let mut has_more = false;
             while let Some(mut frame) = instance.next_message().await? {
                 match frame.tag {
                     Backend::RowDescription => types = oids.columns(frame.body)?.1,
@@ -98,6 +105,7 @@ impl Executor<'_> {
                     self.client.flush().await?;
                 }
             }
+
             self.transaction.share_settings_of_code(self.client, *connection).await?;
             if !has_more {
                 sources.remove(0);

@@ -22,6 +22,8 @@ use crate::topology::Role;
 /// Set in the numbers of statements that sessions share.
 const SHARED: u64 = 1 << 63;
 
+const EQUALS: Token = Token::Ascii61;
+
 pub(in crate::session) struct Prepared {
     /// Statements with the same number are the same to PostgreSQL, in all sessions.
     pub(in crate::session) number: u64,
@@ -60,8 +62,15 @@ impl Prepared {
     pub(in crate::session) fn new(statement: Option<Statement>, types: Vec<u32>, named: bool) -> Arc<Self> {
         static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = if named { LAST_NUMBER.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
-        let (description, plan) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { number, named, statement, types, description, plan, is_from_template: false })
+        Arc::new(Self {
+            number,
+            named,
+            statement,
+            types,
+            description: Mutex::default(),
+            plan: Mutex::default(),
+            is_from_template: false,
+        })
     }
 
     /// Its number, if no other session uses the statement that the instances have prepared.
@@ -75,13 +84,13 @@ impl Prepared {
 
     /// The types of the parameters. They are fixed by the first description.
     pub(in crate::session) fn types(&self) -> Vec<u32> {
-        self.described().map_or_else(|| self.types.clone(), |it| it.description.parameters.clone())
+        self.described().map_or_else(|| self.types.clone(), |known| known.description.parameters.clone())
     }
 
     /// The highest OID among the types of its parameters and columns.
     pub(in crate::session) fn highest_type(&self) -> u32 {
         let described = self.described();
-        let columns = described.iter().flat_map(|it| &it.description.columns).map(|column| column.oid);
+        let columns = described.iter().flat_map(|known| &known.description.columns).map(|column| column.oid);
         columns.chain(self.types()).max().unwrap_or(0)
     }
 
@@ -91,22 +100,22 @@ impl Prepared {
 
     /// Whether its description must be confirmed for this catalog, and for an epoch of the settings if one is given.
     pub(super) fn has_old_description(&self, catalog: &Catalog, settings: Option<u64>) -> bool {
-        self.described().is_some_and(|it| {
-            it.catalog.snapshot.fingerprint != catalog.snapshot.fingerprint
-                || settings.is_some_and(|settings| it.settings != settings)
+        self.described().is_some_and(|known| {
+            known.catalog.snapshot.fingerprint != catalog.snapshot.fingerprint
+                || settings.is_some_and(|settings| known.settings != settings)
         })
     }
 
     /// The types of its columns, if it has been described.
     pub(super) fn column_types(&self) -> Option<Arc<[u32]>> {
-        self.described().map(|it| it.description.types.clone())
+        self.described().map(|known| known.description.types.clone())
     }
 
     /// Makes PostgreSQL describe it again. If the client `has_seen` the columns, they must stay the same.
     pub(super) fn doubt_description(&self, has_seen: bool) {
         let mut described = self.description.lock().unwrap_or_else(PoisonError::into_inner);
         *described =
-            described.take().filter(|_| has_seen).map(|it| Described { catalog: Arc::default(), ..it });
+            described.take().filter(|_| has_seen).map(|known| Described { catalog: Arc::default(), ..known });
     }
 
     /// The same statement in a form that can be planned again. `None` if it has that form.
@@ -126,6 +135,7 @@ impl Executor<'_> {
             Err(error) if error.code == SqlState::SYNTAX_ERROR => error,
             read => return Ok(read?),
         };
+
         let connection = match self.transaction.first_participant() {
             Some(first) => first,
             None => self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?,
@@ -138,7 +148,7 @@ impl Executor<'_> {
         }
     }
 
-    /// `None` if the text must be parsed.
+    /// Prepares a text with the plan of its template, without parsing it. `None` if the text must be parsed.
     pub(in crate::session) async fn prepare_by_template(
         &mut self,
         text: &str,
@@ -150,6 +160,7 @@ impl Executor<'_> {
         {
             return Ok(None);
         }
+
         let catalog = self.catalog().await?;
         Ok(catalog.templates.plan(&catalog.schema, text).map(|(statement, plan)| Prepared {
             number: 0,
@@ -164,12 +175,13 @@ impl Executor<'_> {
 
     /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.
     pub(in crate::session) fn share_number(&self, prepared: &mut Arc<Prepared>) {
-        let Some(prepared) = Arc::get_mut(prepared).filter(|it| it.named) else { return };
+        let Some(prepared) = Arc::get_mut(prepared).filter(|prepared| prepared.named) else { return };
         let (Some(statement), Some(Described { description, catalog, .. })) =
             (&prepared.statement, prepared.described())
         else {
             return;
         };
+
         if !depends_on_session(&statement.text) {
             let mut hasher = std::hash::DefaultHasher::new();
             (
@@ -196,7 +208,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Returns the cached plan if the catalog has not changed.
+    /// The plan of a statement, with its catalog. The last plan is used again if the catalog has not changed.
     pub(super) async fn plan(
         &mut self,
         prepared: &Prepared,
@@ -205,15 +217,17 @@ impl Executor<'_> {
         let catalog = self.catalog().await?;
         let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(known) =
-            known.filter(|(known, _)| prepared.is_from_template || Arc::ptr_eq(known, &catalog))
+            known.filter(|(planned_for, _)| prepared.is_from_template || Arc::ptr_eq(planned_for, &catalog))
         {
             let is_first = !self.transaction.has_used_shard();
             self.transaction.connections.note_plan(statement, &known.0, &known.1, is_first);
             return Ok(known);
         }
+
         let catalog = self.catalog_for(statement).await?;
         let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
         *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
+
         let is_first = !self.transaction.has_used_shard();
         self.transaction.connections.note_plan(statement, &planned.0, &planned.1, is_first);
         Ok(planned)
@@ -241,10 +255,13 @@ impl Executor<'_> {
         if let NodeEnum::FetchStmt(fetch) = &statement.node {
             return Box::pin(self.describe_fetch(&fetch.portalname, &statement.text)).await.map(Arc::new);
         }
-        let (catalog, settings, known) =
-            (self.catalog().await?, self.transaction.connections.settings.epoch(), prepared.described());
-        if let Some(known) =
-            known.as_ref().filter(|it| Arc::ptr_eq(&it.catalog, &catalog) && it.settings == settings)
+
+        let catalog = self.catalog().await?;
+        let settings = self.transaction.connections.settings.epoch();
+        let known = prepared.described();
+        if let Some(known) = &known
+            && Arc::ptr_eq(&known.catalog, &catalog)
+            && known.settings == settings
         {
             return Ok(known.description.clone());
         }
@@ -262,6 +279,7 @@ impl Executor<'_> {
         if known.is_some_and(|known| known.description.columns != description.columns) {
             return Err(changed_result().into());
         }
+
         let described = Described { description: description.clone(), catalog, settings };
         *prepared.description.lock().unwrap_or_else(PoisonError::into_inner) = Some(described);
         Ok(description)
@@ -285,6 +303,7 @@ impl Executor<'_> {
             let connections = self.transaction.enter(&[shard], Access::Write, needs).await?;
             return self.ask_at(connections[0], sql, types, catalog).await;
         }
+
         let mut access = self.access(!self.transaction.is_open());
         let mut tries = 0;
         loop {
@@ -294,6 +313,7 @@ impl Executor<'_> {
                 access = Access::Write;
                 continue;
             }
+
             match self.ask_at(connection, sql, types, catalog).await {
                 Err(error) if connection.role == Role::Replica && may_be_from_delay(&error) => {
                     access = Access::Write;
@@ -310,6 +330,7 @@ impl Executor<'_> {
         !has_primary || self.has_replayed(replica, catalog).await.unwrap_or(false)
     }
 
+    /// Lets the instance of this connection describe `sql`.
     pub(super) async fn ask_at(
         &mut self,
         connection: Connection,
@@ -317,14 +338,17 @@ impl Executor<'_> {
         types: &[u32],
         catalog: &Catalog,
     ) -> Result<Description, QueryError> {
-        let (oids, mut request) = (self.context.oids(catalog, connection.shard).await?, BytesMut::new());
+        let oids = self.context.oids(catalog, connection.shard).await?;
+        let mut request = BytesMut::new();
         frontend::parse("", sql, types.iter().map(|oid| oids.to_shard(*oid)), &mut request)?;
         frontend::describe(Subject::Statement.into(), "", &mut request)?;
         frontend::sync(&mut request);
+
         let instance = self.transaction.connections.get(connection)?;
         // Reading a literal can run the check of a domain. The statement may still be rejected, so that must have no effect.
-        let must_undo =
-            !instance.is_busy() && catalog.has_code() && catalog.snapshot.types.iter().any(|it| it.base != 0);
+        let must_undo = !instance.is_busy()
+            && catalog.has_code()
+            && catalog.snapshot.types.iter().any(|data_type| data_type.base != 0);
         if must_undo {
             instance.queue("BEGIN")?;
         }
@@ -344,7 +368,7 @@ impl Description {
             match frame.tag {
                 Backend::ParameterDescription => {
                     description.parameters =
-                        Reader::new(frame.body).list(|it| Ok(oids.to_client(it.u32()?)))?;
+                        Reader::new(frame.body).list(|body| Ok(oids.to_client(body.u32()?)))?;
                 }
                 Backend::RowDescription => {
                     let (body, _) = oids.columns(frame.body)?;
@@ -370,13 +394,13 @@ fn depends_on_session(text: &str) -> bool {
                 .iter()
                 .any(|word| literal.contains(word))
     };
+
     tokens.windows(2).any(|pair| match (pair[0].token(), pair[1].token()) {
-        (Token::Sconst | Token::Usconst, _) => text
-            .get(
-                pair[0].start.unsigned_abs() as usize
-                    ..(pair[1].start.unsigned_abs() as usize).min(text.len()),
-            )
-            .is_none_or(varies),
-        both => matches!(both, (Token::Ascii61, Token::NullP) | (Token::NullP, Token::Ascii61)),
+        (Token::Sconst | Token::Usconst, _) => {
+            let start = pair[0].start.unsigned_abs() as usize;
+            let end = (pair[1].start.unsigned_abs() as usize).min(text.len());
+            text.get(start..end).is_none_or(varies)
+        }
+        both => both == (EQUALS, Token::NullP) || both == (Token::NullP, EQUALS),
     })
 }

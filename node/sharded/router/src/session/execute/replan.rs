@@ -36,9 +36,10 @@ use crate::session::client::Mark;
 use crate::session::connections::Access;
 use crate::session::transaction::Kind;
 
-/// A statement that is its own transaction gives up its locks after each of these. Then it goes on as in a client's.
+/// A statement that is its own transaction gives up its locks after each of these attempts. Then it keeps them, as it
+/// would in a client's transaction.
 const FREE_ATTEMPTS: usize = 2;
-/// Then its views are confirmed, and then its tables.
+/// After the free attempts, one more confirms the statement's views, and the last one its tables.
 const ATTEMPTS_MAX: usize = FREE_ATTEMPTS + 2;
 
 /// What is known about a statement's catalog while it runs.
@@ -95,6 +96,7 @@ struct Start {
 }
 
 impl Executor<'_> {
+    /// Runs the statement, and plans it again if its catalog turns out to be outdated.
     pub(super) async fn run_with_current_catalog(
         &mut self,
         execution: Execution<'_>,
@@ -128,7 +130,8 @@ impl Executor<'_> {
 
         let parsed = execution.prepared.with_syntax_tree()?;
         let prepared = parsed.as_deref().unwrap_or(execution.prepared);
-        let statement = parsed.as_ref().and_then(|it| it.statement.as_ref()).unwrap_or(execution.statement);
+        let statement =
+            parsed.as_ref().and_then(|parsed| parsed.statement.as_ref()).unwrap_or(execution.statement);
         let execution = Execution { prepared, statement, ..execution };
 
         if is_refused && self.undo_attempt(execution, start).await {
@@ -220,7 +223,7 @@ impl Executor<'_> {
             Err(error)
                 if error.code() == SqlState::ASSERT_FAILURE && is_own && !may_commit(execution.statement) =>
             {
-                self.current_catalog().await.is_ok_and(|it| it.snapshot.version() > version)
+                self.current_catalog().await.is_ok_and(|current| current.snapshot.version() > version)
             }
             _ => false,
         }
@@ -248,6 +251,7 @@ impl Executor<'_> {
         Ok(())
     }
 
+    /// Whether a new plan has the same shard as `run`, and no other effects.
     async fn would_run_alike(&mut self, execution: Execution<'_>, run: &Run) -> bool {
         let Ok((catalog, plan)) = self.choose_plan(execution).await else { return false };
         let Ok(types) = self.parameter_types(execution).await else { return false };
@@ -260,11 +264,16 @@ impl Executor<'_> {
             Route::AllShards(_) => return false,
             // Its views were locked and checked before, so only a table beside them can have been replaced.
             Route::Views => {
-                let is_named = |it: &&Relation| {
-                    execution.statement.scan.relations.iter().any(|(_, name)| *name == it.name)
+                let is_named = |relation: &&Relation| {
+                    execution.statement.scan.relations.iter().any(|(_, name)| *name == relation.name)
                 };
                 let named = |snapshot: &Snapshot| {
-                    snapshot.relations.iter().filter(is_named).map(|it| it.oid).collect::<Vec<_>>()
+                    snapshot
+                        .relations
+                        .iter()
+                        .filter(is_named)
+                        .map(|relation| relation.oid)
+                        .collect::<Vec<_>>()
                 };
                 return named(&run.snapshot) == named(&catalog.snapshot);
             }
@@ -299,13 +308,14 @@ impl Executor<'_> {
         }
 
         let first = &snapshots[0];
-        // The snapshot of REPEATABLE READ hides them.
+        // The snapshot of REPEATABLE READ hides the definitions that others have committed.
         if first.version() < Some(version) {
             let why = "could not serialize access due to a concurrent change of the schema";
             return Err(SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why)
                 .hint("Run the transaction again.")
                 .into());
         }
+
         let catalog =
             Arc::new(Catalog::new(first.clone(), guard::in_effect(first, &settings), settings.shards));
         for (own, place) in snapshots.iter().zip(&*catalog.oids) {
@@ -328,7 +338,7 @@ impl Executor<'_> {
     }
 
     pub(super) fn access(&self, only_reads: bool) -> Access {
-        let avoids_replicas = self.attempt.as_ref().is_some_and(|it| it.avoids_replicas);
+        let avoids_replicas = self.attempt.as_ref().is_some_and(|attempt| attempt.avoids_replicas);
         if only_reads && !avoids_replicas { Access::Read } else { Access::Write }
     }
 
@@ -337,7 +347,7 @@ impl Executor<'_> {
     }
 
     pub(super) fn has_mismatch(&mut self) -> bool {
-        self.attempt.as_ref().is_some_and(|it| it.has_late_replica)
+        self.attempt.as_ref().is_some_and(|attempt| attempt.has_late_replica)
             || self.transaction.connections.all().any(|instance| instance.newer_version.is_some())
     }
 
@@ -345,7 +355,12 @@ impl Executor<'_> {
         if std::mem::take(&mut self.attempt().has_late_replica) {
             return Some(Mismatch::LateReplica);
         }
-        self.transaction.connections.all().filter_map(|it| it.newer_version.take()).max().map(Mismatch::Newer)
+        self.transaction
+            .connections
+            .all()
+            .filter_map(|instance| instance.newer_version.take())
+            .max()
+            .map(Mismatch::Newer)
     }
 }
 

@@ -32,7 +32,7 @@ impl Request<'_> {
         self.number.map(|number| format!("q{number}")).unwrap_or_default()
     }
 
-    /// Sends it whole. With `durable`, it is its own transaction, whose commit must wait for a replica.
+    /// Sends the whole request. With `durable`, the statement is its own transaction, whose commit must wait for a replica.
     pub(super) async fn send(
         &self,
         instance: &mut Instance,
@@ -54,6 +54,7 @@ impl Request<'_> {
         if self.bind.delivery == Delivery::Simple && !durable && check.is_none() {
             return Ok(instance.begin_query(self.sql).await?);
         }
+
         if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
             Box::pin(prepare_durable(instance)).await?;
         }
@@ -180,6 +181,7 @@ pub(super) fn relay(
     relay_until(Until::EndOfResponse, client, instance, oids, number, describe)
 }
 
+/// Like [`relay`]. If the rows have other columns than the client expects, it reads them to the end and fails.
 pub(super) async fn relay_until(
     until: Until,
     client: &mut Client,
@@ -188,7 +190,9 @@ pub(super) async fn relay_until(
     number: Option<u64>,
     describe: Describe,
 ) -> Result<String, QueryError> {
-    let (mut tag, mut types, mut fits) = (None, Vec::new(), true);
+    let mut tag = None;
+    let mut types = Vec::new();
+    let mut fits = true;
     let mut is_readable = true;
     // PostgreSQL keeps the columns of a prepared statement, so they are compared only once.
     let comparable = number.filter(|_| client.column_types.is_some());
@@ -225,6 +229,7 @@ pub(super) async fn relay_until(
                 continue;
             }
         }
+
         if fits && (frame.tag != Backend::RowDescription || describe != Describe::Nothing) {
             frame.write(&mut client.out);
         }
@@ -260,11 +265,15 @@ pub(super) async fn buffer(
     oids: &Oids,
     space_left: &mut usize,
 ) -> Result<Buffered, QueryError> {
-    let (mut buffered, mut types, mut fits) = (Buffered::default(), Vec::new(), true);
+    let mut buffered = Buffered::default();
+    let mut types = Vec::new();
+    let mut fits = true;
+
     while let Some(frame) = instance.next_message().await? {
         let size = frame.body.len() + size_of::<Bytes>();
         fits &= size <= *space_left;
         *space_left = space_left.saturating_sub(size);
+
         match frame.tag {
             Backend::RowDescription => {
                 let body;
@@ -277,6 +286,7 @@ pub(super) async fn buffer(
             _ => {}
         }
     }
+
     if fits { Ok(buffered) } else { Err(too_large().into()) }
 }
 
@@ -286,7 +296,7 @@ pub(super) fn too_large() -> SqlError {
     SqlError::unsupported(why, "Add a WHERE or LIMIT.")
 }
 
-/// Drivers recognize PostgreSQL's error by this, and prepare the statement again.
+/// Drivers recognize PostgreSQL's error by this routine, and prepare the statement again.
 const CHANGED_RESULT_ROUTINE: &str = "RevalidateCachedQuery";
 
 pub(super) fn changed_result() -> SqlError {
@@ -375,6 +385,7 @@ pub(in crate::session) fn put_columns(
         Backend::NoData.write(out);
         return Ok(());
     };
+
     let mut reader = Reader::new(body.clone());
     let mut described = BytesMut::with_capacity(body.len());
     let count = reader.u16()?;
@@ -386,6 +397,7 @@ pub(in crate::session) fn put_columns(
         let format = if formats.len() == 1 { formats.first() } else { formats.get(at) };
         described.put_u16(format.copied().unwrap_or(0));
     }
+
     Backend::RowDescription.write_with(out, |out| out.extend_from_slice(&described));
     Ok(())
 }

@@ -21,7 +21,7 @@ use super::{Executor, Planned};
 use crate::instance::QueryError;
 use crate::session::connections::Connection;
 
-/// After that, the sources are read without restrictions.
+/// After this many attempts, the sources are read without restrictions.
 const ATTEMPTS_MAX: usize = 4;
 
 /// What has arrived of one source.
@@ -70,7 +70,7 @@ impl<'a> Reading<'a> {
     }
 
     fn held_bytes(&self) -> usize {
-        self.arrived.iter().map(|it| it.spool.held_bytes).sum()
+        self.arrived.iter().map(|source| source.spool.held_bytes).sum()
     }
 
     /// The sources that the statement reads from parameters.
@@ -85,6 +85,7 @@ impl<'a> Reading<'a> {
         own.retain(|at| plan.sources[*at].is_sharded || connection == connections[0]);
         let mut filled =
             Filled::new(self.schedule.query(&own)?, types, &planned.execution.bind.with_results(vec![1]));
+
         let mut parameters = Vec::new();
         for (at, source) in plan.sources.iter().enumerate() {
             if own.iter().any(|it| self.schedule.drivers(*it).contains(&at)) {
@@ -118,16 +119,20 @@ impl Executor<'_> {
         Ok(reading.arrived)
     }
 
+    /// Reads the sources with restrictions. `None` if they must be read without.
     async fn try_restrictions<'a>(&mut self, whole: &Reading<'a>) -> Result<Option<Reading<'a>>, QueryError> {
         let Fetching { planned, connections, .. } = *whole.fetching;
         if !self.has_locked {
-            let (readers, queries): (Vec<Connection>, Vec<Filled>) =
-                connections.iter().filter_map(|it| Some((*it, whole.query(&whole.needed(), *it)?))).unzip();
+            let (readers, queries): (Vec<Connection>, Vec<Filled>) = connections
+                .iter()
+                .filter_map(|connection| Some((*connection, whole.query(&whole.needed(), *connection)?)))
+                .unzip();
             let requests: Vec<_> = queries.iter().map(Filled::request).collect();
             self.parse_together(Spread::new(planned.catalog, &requests, &readers))
                 .await
                 .map_err(not_rewritable)?;
         }
+
         for connection in connections {
             let instance = self.transaction.connections.get(*connection)?;
             instance.forget_old_plans(planned.catalog.snapshot.fingerprint);
@@ -139,7 +144,9 @@ impl Executor<'_> {
             let mut reading = Reading::new(whole.fetching);
             match self.read_restricted(&mut reading).await {
                 Ok(true) => found = Some(reading),
-                Ok(false) if reading.arrived.iter().all(|it| it.spool.stored.batches == 0) => continue,
+                Ok(false) if reading.arrived.iter().all(|source| source.spool.stored.batches == 0) => {
+                    continue;
+                }
                 Ok(false) => {}
                 Err(error) if may_be_avoidable(&error) => {
                     self.note_line(format!("  Fetched again without restrictions: {}", error.describe()));
@@ -149,6 +156,7 @@ impl Executor<'_> {
             }
             break;
         }
+
         for connection in connections {
             self.transaction.connections.get(*connection)?.queue("RELEASE quartet_restricted")?;
         }
@@ -166,6 +174,7 @@ impl Executor<'_> {
                 None => self.open_sources(reading, &[at], false).await?,
             };
             self.read_more(reading, &mut portal, rows).await?;
+
             let arrived = &mut reading.arrived[at];
             if arrived.portal.insert(portal).open.is_empty() && arrived.spool.held_bytes <= HELD_BYTES_MAX {
                 arrived.arrays = arrived.spool.parameters();
@@ -174,9 +183,12 @@ impl Executor<'_> {
                 }
             }
         }
+
         if self.transaction.has_snapshot() {
             return self.read_rest(reading).await.map(|()| true);
         }
+
+        // Without a snapshot, one last query reads all sources again.
         let mut drivers = Vec::new();
         for (at, arrived) in reading.arrived.iter_mut().enumerate() {
             let again = Arrived { arrays: arrived.arrays.clone(), ..Arrived::nothing(fetching, at) };
@@ -186,6 +198,7 @@ impl Executor<'_> {
             }
         }
         self.read_rest(reading).await?;
+
         // The statement gets the rows in the order in which the restrictions had them.
         Ok(drivers.into_iter().all(|(at, first)| {
             let hash = first.hash;
@@ -195,8 +208,11 @@ impl Executor<'_> {
 
     /// Reads all needed sources to their end.
     async fn read_rest(&mut self, reading: &mut Reading<'_>) -> Result<(), QueryError> {
-        let (Fetching { planned, readers, plan, .. }, needed) = (reading.fetching, reading.needed());
-        for (arrived, _) in reading.arrived.iter_mut().zip(&plan.sources).filter(|(_, it)| it.is_in_place) {
+        let Fetching { planned, readers, plan, .. } = reading.fetching;
+        let needed = reading.needed();
+        for (arrived, _) in
+            reading.arrived.iter_mut().zip(&plan.sources).filter(|(_, source)| source.is_in_place)
+        {
             arrived.spool.discard();
         }
 
@@ -208,6 +224,7 @@ impl Executor<'_> {
         let mut portals: Vec<Portal> =
             needed.iter().filter_map(|at| reading.arrived[*at].portal.take()).collect();
         portals.push(self.open_sources(reading, &unread, !self.has_locked).await?);
+
         for mut portal in portals {
             while !portal.open.is_empty() {
                 self.read_more(reading, &mut portal, REQUESTED_ROWS).await?;
@@ -217,7 +234,9 @@ impl Executor<'_> {
                         self.store(spool, planned.catalog, readers).await?;
                     }
                 }
-                self.check_cautious_size(reading.arrived.iter().map(|it| it.spool.stored.batches).sum())?;
+                self.check_cautious_size(
+                    reading.arrived.iter().map(|source| source.spool.stored.batches).sum(),
+                )?;
             }
         }
         Ok(())
@@ -230,11 +249,15 @@ impl Executor<'_> {
         sources: &[usize],
         together: bool,
     ) -> Result<Portal, QueryError> {
-        let (Fetching { planned, connections, .. }, bind) = (reading.fetching, in_portal(Bind::default()));
-        let (open, mut queries): (Vec<Connection>, Vec<Filled>) =
-            connections.iter().filter_map(|it| Some((*it, reading.query(sources, *it)?))).unzip();
+        let Fetching { planned, connections, .. } = reading.fetching;
+        let bind = in_portal(Bind::default());
+        let (open, mut queries): (Vec<Connection>, Vec<Filled>) = connections
+            .iter()
+            .filter_map(|connection| Some((*connection, reading.query(sources, *connection)?)))
+            .unzip();
         // Statistics have no snapshot, and must be readable while a commit hangs.
         let together = together && !planned.execution.statement.scan.relations.is_empty();
+
         for (connection, query) in open.iter().zip(&mut queries) {
             query.bind.delivery = bind.delivery.clone();
             let oids = self.context.oids(planned.catalog, connection.shard).await?;
@@ -247,6 +270,7 @@ impl Executor<'_> {
                 query.request().send(instance, &oids, false).await?;
             }
         }
+
         if together {
             let requests: Vec<_> = queries.iter().map(Filled::request).collect();
             self.bind_together(Spread::new(planned.catalog, &requests, &open), false)
@@ -264,14 +288,16 @@ impl Executor<'_> {
         rows: usize,
     ) -> Result<(), QueryError> {
         self.context.handle.interrupts.check()?;
-        let (Planned { execution, catalog, .. }, name) =
-            (reading.fetching.planned, portal.bind.server_portal());
+        let Planned { execution, catalog, .. } = reading.fetching.planned;
+        let name = portal.bind.server_portal();
+
         // Rows are locked in the order of the shards, so that equal statements do not deadlock.
         let count = if execution.statement.scan.locks { 1 } else { portal.open.len() };
         let asked: Vec<Connection> = portal.open.iter().take(count).copied().collect();
         for connection in &asked {
             request_rows(self.transaction.connections.get(*connection)?, name, rows.div_ceil(count)).await?;
         }
+
         let mut moved = 0;
         for connection in asked {
             let oids = self.context.oids(catalog, connection.shard).await?;
@@ -285,7 +311,7 @@ impl Executor<'_> {
             if !read_rows(&mut self.client.out, self.transaction.connections.get(connection)?, name, add)
                 .await?
             {
-                portal.open.retain(|it| *it != connection);
+                portal.open.retain(|other| *other != connection);
             }
         }
         self.count_moved(moved);

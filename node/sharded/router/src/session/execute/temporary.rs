@@ -38,6 +38,7 @@ impl Executor<'_> {
                 format!("the temporary table \"{name}\" has the same name as a sharded or reference table");
             return Err(SqlError::unsupported(why, "Give it another name.").into());
         }
+
         self.temporary.extend(statement.scan.temporary.clone());
         self.transaction.connections.settings.note_change();
         Ok(existing)
@@ -82,13 +83,15 @@ impl Executor<'_> {
                 return Err(SqlError::unsupported(why, "Use a command for each.").into());
             }
         }
+
         if command == Command::Definition {
             self.transaction.begin(Kind::Statement);
         }
         let home = self.transaction.enter(&[self.context.home()], Access::Write, NOTHING).await?[0];
         let tag = self.command_at(home, statement, false).await?;
+
         if let (NodeEnum::CreateStmt(_), Some(name)) = (&statement.node, created) {
-            // LIKE may have copied it from a sharded table.
+            // LIKE may have copied the constraint from a sharded table.
             let table = escape_identifier(name);
             let drop = format!("ALTER TABLE pg_temp.{table} DROP CONSTRAINT IF EXISTS quartet_shard");
             self.transaction.connections.get(home)?.query(&drop).await?;

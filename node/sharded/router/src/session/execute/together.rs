@@ -64,11 +64,14 @@ impl Executor<'_> {
         router: &'a Shared,
         spread: Spread<'_>,
     ) -> Result<(Gate<'a>, Vec<Arc<Oids>>), QueryError> {
-        let (context, oids) = (self.context, self.oids_for(spread).await?);
-        let (database, interrupts) = (&context.database, &context.handle.interrupts);
+        let context = self.context;
+        let oids = self.oids_for(spread).await?;
+        let database = &context.database;
+        let interrupts = &context.handle.interrupts;
         let needs_gate = !self.transaction.has_snapshot();
         let instances = self.transaction.connections.several(spread.connections);
-        let targets: Vec<_> = instances.iter().filter(|_| needs_gate).map(|it| it.target.clone()).collect();
+        let targets: Vec<_> =
+            instances.iter().filter(|_| needs_gate).map(|instance| instance.target.clone()).collect();
 
         if spread.connections.len() > 1 {
             // A try cannot undo an error of the router.

@@ -37,7 +37,9 @@ impl Executor<'_> {
         let Planned { execution, catalog, .. } = planned;
         let types = self.describe_to_client(execution).await?.parameters.clone();
         self.transaction.begin(Kind::Statement);
-        let (mut statement, mut kept) = (execution.statement.clone(), Vec::<ShardedView>::new());
+
+        let mut statement = execution.statement.clone();
+        let mut kept = Vec::<ShardedView>::new();
         for _ in 0..LEVELS_MAX {
             let mut queries = BTreeMap::new();
             for (schema, name) in &statement.scan.relations {
@@ -51,6 +53,7 @@ impl Executor<'_> {
                     }
                 }
             }
+
             if queries.is_empty() {
                 let catalog = &catalog.with_schema(catalog.schema.with_views(&statement.scan, kept));
                 let prepared = Prepared::new(Some(statement.clone()), types, false);
@@ -67,12 +70,14 @@ impl Executor<'_> {
                 let planned = Planned { execution, catalog, plan: &plan };
                 return Box::pin(self.run_planned(planned)).await.map_err(without_position);
             }
+
             let text = plan::inline(&statement.text, &queries)?;
             if text.len() > statement.text.len() + TEXT_BYTES_MAX {
                 break;
             }
             statement = plan::read_one(&text)?;
         }
+
         let why =
             format!("views of sharded tables can be nested {LEVELS_MAX} levels deep, with 1 MiB of text");
         Err(SqlError::unsupported(why, "Query the tables themselves.").into())
@@ -97,6 +102,7 @@ impl Executor<'_> {
              NOT relhastriggers AND (SELECT pg_catalog.count(*) FROM pg_catalog.pg_rewrite WHERE ev_class = pg_class.oid) = 1 \
              FROM pg_catalog.pg_class WHERE oid = {view}"
         );
+
         let first = self.transaction.enter_for_more(&[0], false).await?[0];
         self.queue_check_of_view(catalog, &path, first)?;
         let row = self.transaction.connections.get(first)?.query(&sql).await?.concat();
@@ -134,6 +140,7 @@ impl Executor<'_> {
         if let Some(view) = sharded {
             return Ok(Use::Table(Box::new(view)));
         }
+
         if statement.scan.targets.iter().any(|target| target == name) {
             let why = format!(
                 "view \"{name}\" cannot be written, because it is not a simple view of one sharded table"
@@ -144,9 +151,13 @@ impl Executor<'_> {
             let why = format!("permission denied for view {name}");
             return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, why).into());
         }
+
         let used = || query.scan.relations.iter().map(|(_, name)| name);
-        let is_secured =
-            catalog.snapshot.relations.iter().any(|it| it.secured && used().any(|name| *name == it.name));
+        let is_secured = catalog
+            .snapshot
+            .relations
+            .iter()
+            .any(|relation| relation.secured && used().any(|name| *name == relation.name));
         if is_secured && !has_same_rights {
             let why =
                 format!("view \"{name}\" needs rows of several shards, and the row security of its owner");

@@ -35,9 +35,11 @@ impl Job<'_> {
             let why = "COPY is not supported for a table with a generated sharding column";
             return Err(SqlError::unsupported(why, "Shard the table by a plain column."));
         }
+
         let is_computed =
             |name: &String| shape.central.contains(name) || key.is_some_and(|key| key.name == *name);
-        let omitted = shape.columns.iter().filter(|it| !given.contains(&it.name) && is_computed(&it.name));
+        let omitted =
+            shape.columns.iter().filter(|column| !given.contains(&column.name) && is_computed(&column.name));
         let computed: Vec<_> = omitted.map(|column| (column.name.clone(), column.default_sql())).collect();
         if let Some((name, _)) = computed.iter().find(|(name, _)| self.options.names(name)) {
             let why = format!("column \"{name}\" of an option is not referenced by COPY");
@@ -56,7 +58,8 @@ impl Executor<'_> {
         given: &[String],
         computed: &[Computed],
     ) -> Result<Vec<u64>, QueryError> {
-        let (statement, options) = (job.execution.statement, job.options);
+        let statement = job.execution.statement;
+        let options = job.options;
         let names: Vec<String> = computed.iter().map(|(name, _)| name.clone()).collect();
         let condition = Outline::of(&statement.text).split_after(Token::Where);
         let sql = self.with_shared_time(statement)(format!(
@@ -66,17 +69,23 @@ impl Executor<'_> {
             options.sql(),
             condition.map_or(String::new(), |(_, condition)| format!("WHERE {condition}"))
         ));
-        let (encoder, mut name_row) = (Encoder::new(options, &names), BytesMut::new());
+
+        let encoder = Encoder::new(options, &names);
+        let mut name_row = BytesMut::new();
         put_list(&mut name_row, &names, |out, name| put_value(out, Some(&name.clone().into())));
         self.announce_copy(Backend::CopyInResponse, options, given.len());
         self.client.flush().await?;
-        let (mut totals, mut header, mut is_complete) = (vec![0; connections.len()], None, false);
+
+        let mut totals = vec![0; connections.len()];
+        let mut header = None;
+        let mut is_complete = false;
         loop {
             let (rows, end) = self.next_batch(distribution, &mut header, &mut is_complete).await?;
             let values = self.defaults(job, connections[0], computed, rows.len()).await?;
-            let table = job.target.table.map_or("", |it| &it.name);
+
+            let table = job.target.table.map_or("", |table| &table.name);
             let mut streams =
-                Streams::new(table, job.target.table.is_some_and(|it| it.placement.sharding.is_none()));
+                Streams::new(table, job.target.table.is_some_and(|table| table.placement.sharding.is_none()));
             let sent = async {
                 self.open_streams(&mut streams, connections, &sql).await.map_err(without_position)?;
                 let header = header.iter().map(|header| (header, &name_row[..]));
@@ -87,6 +96,7 @@ impl Executor<'_> {
             };
             let sent = sent.await;
             let counts = self.close_streams(streams, sent).await?;
+
             totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
             if is_complete && distribution.splitter.is_empty() {
                 return Ok(totals);
@@ -101,7 +111,9 @@ impl Executor<'_> {
         header: &mut Option<Piece>,
         is_complete: &mut bool,
     ) -> Result<(Vec<Piece>, Result<(), QueryError>), QueryError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+
         while rows.len() < BATCH_ROWS && bytes < BATCH_BYTES {
             match distribution.next(*is_complete) {
                 Ok(Some(piece)) if piece.is_header => *header = Some(piece),
@@ -131,8 +143,10 @@ impl Executor<'_> {
         let values: Vec<&str> = computed.iter().map(|(_, default)| &default[..]).collect();
         let sql = format!("SELECT {} FROM pg_catalog.generate_series(1, {count})", values.join(", "));
         let bind = Bind::default().with_results(vec![(job.options.format == Format::Binary).into()]);
+
         self.secure_sequences(Effects::SEQUENCE, first)?;
-        let (instance, oids) = (self.transaction.connections.get(first)?, Oids::default());
+        let instance = self.transaction.connections.get(first)?;
+        let oids = Oids::default();
         Request { number: None, sql: &sql, types: &[], bind: &bind }.send(instance, &oids, false).await?;
         let response = buffer(&mut self.client.out, instance, &oids, &mut BUFFER_LIMIT.clone()).await;
         Ok(response.map_err(without_position)?.rows)

@@ -36,6 +36,7 @@ impl Executor<'_> {
             vec![self.context.home()]
         };
         self.context.check_space(&shards)?;
+
         self.begin_import(execution);
         let needs = Needs { snapshot: true, time: execution.statement.scan.timed || catalog.timed };
         let connections = self.transaction.enter(&shards, Access::Write, needs).await?;
@@ -47,10 +48,12 @@ impl Executor<'_> {
             target.effects,
         );
         let settings = self.transaction.settings_before(&connections, target.effects).await?;
+
         let rows = match target.table {
             None => self.import_rows(job, &connections, None).await?,
             Some(table) => self.import_distributed(job, table, &connections).await?,
         };
+
         if target.effects.changes_session() {
             self.transaction.share_changes(self.client, &connections, &settings).await?;
         }
@@ -69,24 +72,26 @@ impl Executor<'_> {
         table: &Table,
         connections: &[Connection],
     ) -> Result<Vec<u64>, QueryError> {
-        let (columns, sharding) = (job.columns(table)?, table.placement.sharding.as_ref());
-        let (relation, snapshot) = (job.relation(table)?, &job.catalog.snapshot);
+        let columns = job.columns(table)?;
+        let sharding = table.placement.sharding.as_ref();
+        let relation = job.relation(table)?;
+        let snapshot = &job.catalog.snapshot;
         if job.options.format == Format::Binary
-            && relation.columns.iter().any(|it| snapshot.may_refer(it.oid))
+            && relation.columns.iter().any(|column| snapshot.may_refer(column.oid))
         {
             let why =
                 "binary COPY is not supported for values of regclass and similar types on several shards";
             return Err(SqlError::unsupported(why, "Use the format text or csv.").into());
         }
+
         let computed = job.computed(table, &columns)?;
         if sharding.is_none() {
             self.transaction.note_change_of_copies(job.catalog);
-            self.transaction
-                .connections
-                .several(connections)
-                .into_iter()
-                .try_for_each(|it| it.queue(BEGIN_COPIES))?;
+            for instance in self.transaction.connections.several(connections) {
+                instance.queue(BEGIN_COPIES)?;
+            }
         }
+
         let mut rows = if sharding.is_none() && computed.is_empty() {
             self.import_rows(job, connections, None).await?
         } else {
@@ -106,6 +111,7 @@ impl Executor<'_> {
             };
             rows.map_err(|error| distribution.explain(error))?
         };
+
         if sharding.is_none() {
             let digests =
                 value_on_each(&mut self.transaction.connections.several(connections), END_COPIES).await?;
@@ -127,12 +133,15 @@ impl Executor<'_> {
     ) -> Result<Vec<u64>, QueryError> {
         let statement = job.execution.statement;
         let sql = self.with_shared_time(statement)(statement.text.clone());
-        let mut streams = Streams::new(job.target.table.map_or("", |it| &it.name), distribution.is_none());
+        let mut streams =
+            Streams::new(job.target.table.map_or("", |table| &table.name), distribution.is_none());
+
         let sent = async {
             self.open_streams(&mut streams, connections, &sql)
                 .await?
-                .inspect(|it| it.write(&mut self.client.out));
+                .inspect(|response| response.write(&mut self.client.out));
             self.client.flush().await?;
+
             loop {
                 let data = self.copy_data().await?;
                 if let Some(distribution) = &mut distribution {
@@ -141,10 +150,9 @@ impl Executor<'_> {
                         distribution.send(&piece, &mut streams)?;
                     }
                 } else {
-                    streams
-                        .all
-                        .iter_mut()
-                        .for_each(|it| it.data.put_slice(data.as_deref().unwrap_or_default()));
+                    for stream in &mut streams.all {
+                        stream.data.put_slice(data.as_deref().unwrap_or_default());
+                    }
                 }
                 if data.is_none() || (streams.is_due() && !self.feed_streams(&mut streams).await?) {
                     return Ok(data.is_none());
@@ -186,8 +194,9 @@ impl Executor<'_> {
     fn major_version(&mut self, connection: Connection) -> Result<u32, QueryError> {
         let parameters = &self.transaction.connections.get(connection)?.parameters;
         let version = parameters.iter().find(|(name, _)| name == "server_version");
-        let major = version.and_then(|(_, it)| it.split(|letter: char| !letter.is_ascii_digit()).next());
-        Ok(major.and_then(|it| it.parse().ok()).unwrap_or(u32::MAX))
+        let major =
+            version.and_then(|(_, value)| value.split(|letter: char| !letter.is_ascii_digit()).next());
+        Ok(major.and_then(|digits| digits.parse().ok()).unwrap_or(u32::MAX))
     }
 }
 
@@ -214,7 +223,8 @@ impl Distribution<'_> {
     }
 
     pub(super) fn send(&mut self, piece: &Piece, streams: &mut Streams) -> Result<(), QueryError> {
-        let (count, mut shards) = (streams.all.len(), 0..streams.all.len());
+        let count = streams.all.len();
+        let mut shards = 0..count;
         if let Some(field) = self.key.as_ref().filter(|_| !piece.is_header) {
             // Shard 0 has NULL, and rejects what is not valid.
             let key = field.read(piece).map_err(|error| self.at_line(&error, piece.line))?;
@@ -224,6 +234,7 @@ impl Distribution<'_> {
             }));
             shards = shard..shard + 1;
         }
+
         for stream in &mut streams.all[shards] {
             stream.data.put_slice(&piece.bytes);
             stream.lines.get_or_insert_with(|| Lines::new(count)).add(piece, self.options);

@@ -18,7 +18,7 @@ const SEND_BYTES: usize = 64 << 10;
 pub(super) struct Streams {
     /// The streams, in the order of the shards.
     pub(super) all: Vec<Stream>,
-    /// Its name in the context of errors.
+    /// The table's name in the context of errors.
     table: String,
     /// All get the same rows.
     are_copies: bool,
@@ -72,6 +72,7 @@ impl Executor<'_> {
             let instance = self.transaction.connections.get(*connection)?;
             instance.notices.clear();
             instance.begin_query(sql).await?;
+
             while let Some(frame) = instance.next_message().await? {
                 if frame.tag == Backend::CopyInResponse {
                     streams.all.push(Stream { connection: *connection, data: BytesMut::new(), lines: None });
@@ -90,13 +91,14 @@ impl Executor<'_> {
         let pairs = instances.iter_mut().zip(&streams.all).filter(|(_, stream)| !stream.data.is_empty());
         let fed = join_all(pairs.map(|(instance, stream)| instance.feed(&stream.data))).await;
         streams.all.iter_mut().for_each(|stream| stream.data.clear());
+
         for (at, instance) in instances.into_iter().enumerate() {
             streams.forward(at, instance.notices.drain(..), &mut self.client.out);
         }
         if self.client.out.len() > FLUSH_BYTES {
             self.client.flush().await?;
         }
-        Ok(fed.into_iter().collect::<Result<Vec<bool>, _>>()?.iter().all(|it| *it))
+        Ok(fed.into_iter().collect::<Result<Vec<bool>, _>>()?.iter().all(|is_taken| *is_taken))
     }
 
     /// Ends the COPY, and returns each shard's number of rows. `sent`: false or an error if the data is not complete.
@@ -110,7 +112,9 @@ impl Executor<'_> {
             (Ok(complete), rest) => rest.map(|rest| complete && rest),
             (error, _) => error,
         };
-        let (is_complete, mut end) = (matches!(sent, Ok(true)), BytesMut::new());
+        let is_complete = matches!(sent, Ok(true));
+
+        let mut end = BytesMut::new();
         if is_complete {
             frontend::copy_done(&mut end);
         } else {
@@ -120,7 +124,9 @@ impl Executor<'_> {
             // Reading the response reports a lost connection.
             self.transaction.connections.get(stream.connection)?.write(&end).await.ok();
         }
-        let (mut counts, mut errors) = (Vec::new(), Vec::new());
+
+        let mut counts = Vec::new();
+        let mut errors = Vec::new();
         for (at, stream) in streams.all.iter().enumerate() {
             let instance = self.transaction.connections.get(stream.connection)?;
             match instance.rows().await {
@@ -134,6 +140,7 @@ impl Executor<'_> {
             }
             streams.forward(at, instance.notices.drain(..), &mut self.client.out);
         }
+
         match (errors.into_iter().min_by_key(|(line, _)| *line), sent) {
             (_, Err(lost @ QueryError::Client(_))) => Err(lost),
             (_, Err(QueryError::Router(error))) if error.fatal => Err(error.into()),
@@ -152,7 +159,8 @@ fn is_caused_by_router(error: &QueryError) -> bool {
 
 /// The body of an error or notice with another context.
 pub(super) fn with_context(body: &[u8], context: &str) -> Bytes {
-    let (mut out, code) = (BytesMut::new(), u8::from(Field::Where));
+    let mut out = BytesMut::new();
+    let code = u8::from(Field::Where);
     let fields = body.split_inclusive(|byte| *byte == 0);
     fields.filter(|field| field.len() > 1 && field[0] != code).for_each(|field| out.put_slice(field));
     out.put_u8(code);
