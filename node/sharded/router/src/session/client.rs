@@ -29,6 +29,7 @@ pub(super) struct Client {
     pub(super) pending: VecDeque<Frame<Frontend>>,
     writer: WriteHalf,
     pub(super) peer: Peer,
+    /// The output that has not been sent yet.
     pub(super) out: BytesMut,
     /// Number of flushes. Output that was flushed cannot be withdrawn.
     flushed: u64,
@@ -51,15 +52,16 @@ pub(super) struct Mark {
 
 impl Client {
     pub(super) fn new(stream: Stream) -> Self {
-        let (peer, (reader, writer)) = (stream.peer, stream.split());
-        let (frames, out) = (Arc::new(Mutex::new(Frames::new(reader))), BytesMut::new());
+        let peer = stream.peer;
+        let (reader, writer) = stream.split();
+
         Self {
-            frames,
+            frames: Arc::new(Mutex::new(Frames::new(reader))),
             pending: VecDeque::new(),
             filter: None,
             writer,
             peer,
-            out,
+            out: BytesMut::new(),
             flushed: 0,
             in_parts: false,
             column_types: None,

@@ -1,4 +1,4 @@
-//! What changes in a session only when it follows a move. All its parts read it.
+//! Who the client is, and which shards serve it. All parts of a session read this. Only a move changes it.
 
 use std::sync::Arc;
 
@@ -51,7 +51,8 @@ impl Context {
 
     /// The first shard that has a primary, for what every shard can answer.
     pub(super) fn any_shard(&self) -> u16 {
-        let (topology, count) = (&self.router.shards.topology, self.router.shards.count());
+        let topology = &self.router.shards.topology;
+        let count = self.router.shards.count();
         self.direct.or_else(|| (0..count).find(|shard| topology.primary(*shard).is_some())).unwrap_or(0)
     }
 
@@ -64,17 +65,14 @@ impl Context {
     /// For a statement that adds data: fails if the volume of one of the shards is nearly full.
     pub(super) fn check_space(&self, shards: &[u16]) -> Result<(), SqlError> {
         let topology = &self.router.shards.topology;
-        let is_full =
-            |shard: &&u16| topology.shard(**shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
-        match shards.iter().find(is_full) {
-            None => Ok(()),
-            Some(shard) => {
-                Err(SqlError::new(SqlState::DISK_FULL, format!("the volume of shard {shard} is nearly full"))
-                    .hint(
-                        "Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.",
-                    ))
-            }
-        }
+        let is_full = |shard: &&u16| {
+            topology.shard(**shard, |known| known.primary.as_ref().is_some_and(|primary| primary.full))
+        };
+        let Some(shard) = shards.iter().find(is_full) else { return Ok(()) };
+
+        let why = format!("the volume of shard {shard} is nearly full");
+        let hint = "Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.";
+        Err(SqlError::new(SqlState::DISK_FULL, why).hint(hint))
     }
 
     pub(super) async fn oids(&self, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>, QueryError> {

@@ -7,7 +7,7 @@ use crate::copy::Encoder;
 use crate::guard;
 
 pub(super) enum Filter {
-    /// With what is still to be sent in the message of the first row.
+    /// Turns rows into the data of a COPY. The bytes are sent in the message of the first row, before that row.
     Copy(Box<Encoder>, Vec<u8>),
     /// For rows of the system catalog: shows definitions as their owners wrote them.
     Definitions,
@@ -18,11 +18,14 @@ impl Filter {
     pub(super) fn apply(&mut self, out: &mut BytesMut, start: usize) {
         let messages = out.split_off(start.min(out.len()));
         out.reserve(messages.len());
+
         let mut rest = &messages[..];
+        // A message begins with its tag, and four bytes for its length without the tag.
         while let [tag, a, b, c, d, ..] = *rest {
             let length = (1 + u32::from_be_bytes([a, b, c, d]) as usize).min(rest.len());
             let message;
             (message, rest) = rest.split_at(length);
+
             match (&mut *self, Backend::from(tag)) {
                 (Self::Copy(encoder, start), Backend::DataRow) => {
                     Backend::CopyData.write_with(out, |out| {
@@ -33,7 +36,8 @@ impl Filter {
                 (Self::Definitions, Backend::DataRow) if guard::may_show_guards(message) => {
                     let values =
                         Reader::new(message[5..].to_vec().into()).list(Reader::value).unwrap_or_default();
-                    let values: Vec<_> = values.into_iter().map(|it| it.map(guard::as_written)).collect();
+                    let values: Vec<_> =
+                        values.into_iter().map(|value| value.map(guard::as_written)).collect();
                     Backend::DataRow.write_with(out, |out| {
                         put_list(out, &values, |out, value| put_value(out, value.as_ref()));
                     });

@@ -1,4 +1,23 @@
-//! The session of one client. Each part owns its state, and uses only the parts below it.
+//! The session of one client.
+//!
+//! # The path of a statement
+//!
+//! 1. `protocol/mod.rs` waits for the client's next message.
+//! 2. `protocol/simple.rs` reads a Query. `protocol/extended.rs` reads Parse, Bind and Execute. Both get a `Prepared`, the
+//!    parsed statement, and a `Bind`, its parameters.
+//! 3. `protocol/dispatch.rs` passes the statement on by its kind: BEGIN, COMMIT and SET to `transaction`, queries and DDL
+//!    to `execute`.
+//! 4. `execute` plans it. The plan and the parameters give the shards.
+//! 5. `transaction/participants.rs` brings these shards into the transaction. For each, `connections` chooses an instance,
+//!    takes a connection from the pool, and gives it the session's settings.
+//! 6. `execute` sends the statement, and writes the rows to the output of `client`. It returns the command tag.
+//! 7. `transaction/end.rs` commits, unless the client's transaction goes on. Changed settings are read back.
+//! 8. `protocol` sends the command tag or the error, and then ReadyForQuery.
+//! 9. Between transactions, `connections/sharing.rs` decides when the connections return to the pool.
+//!
+//! # The parts
+//!
+//! Each part owns its state, and uses only the parts below it.
 //!
 //! | part | has |
 //! |---|---|

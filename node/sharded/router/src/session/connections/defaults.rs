@@ -57,6 +57,7 @@ impl Defaults {
              WHERE coalesce(context, 'user') = 'user'",
             names.collect::<Vec<_>>().join(", ")
         );
+
         let mut options = String::new();
         for row in superuser.query(&sql).await? {
             let [name, of_server] = &row[..] else { continue };
@@ -66,6 +67,7 @@ impl Defaults {
                 let _ = write!(options, "-c {name}={escaped} ");
             }
         }
+
         // The client's own options come later, and win.
         let mut login = login.clone();
         options

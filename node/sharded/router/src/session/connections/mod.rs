@@ -1,10 +1,22 @@
 //! Chooses the instance for a statement, and takes a connection to it from the pool.
+//!
+//! [`Connections::connection_for`] has the steps:
+//!
+//! 1. It chooses the shard's primary, or for a read maybe a replica that is current enough.
+//! 2. The session takes a *slot*, its permission to use the pool (`slot.rs`).
+//! 3. Unless it holds a connection to that instance, it reuses one of the pool or opens one (`obtain.rs`). A new one gets
+//!    the defaults that the session has begun with (`defaults.rs`).
+//! 4. The connection gets the session's settings (`settings.rs`).
+//!
+//! `sharing.rs` decides when the connections return to the pool. `termination.rs` ends the session when one of its server
+//! processes is terminated.
 
 mod defaults;
+mod obtain;
 pub(super) mod settings;
 mod sharing;
 mod slot;
-mod termination;
+pub(super) mod termination;
 
 use std::collections::HashMap;
 use std::io;
@@ -16,11 +28,11 @@ use quartet_client::sharding::Source;
 use quartet_pgwire::{SqlError, SqlState};
 
 use self::defaults::Defaults;
-use self::settings::{SessionSettings, check_parameters, locks_lost};
-use self::sharing::{Leftovers, reset_sql};
+use self::settings::{SessionSettings, locks_lost};
+use self::sharing::Leftovers;
 use self::termination::Termination;
 use super::context::Context;
-use crate::instance::{Credentials, Instance, QueryError};
+use crate::instance::{Instance, QueryError};
 use crate::pool::{LoginId, Pooled, Scope, Slot, Usage};
 use crate::shards::{RETRY_INTERVAL, unreachable};
 use crate::topology::{Role, Target};
@@ -60,8 +72,9 @@ pub(super) struct Connections {
     leftovers: Leftovers,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
     written: HashMap<u16, u64>,
+    /// Only sessions with the same login share connections.
     login: LoginId,
-    /// Those of the session's start.
+    /// The settings of the role and the database at the session's start.
     defaults: OnceLock<Defaults>,
     /// The connections in use, in the order of the shards. Closed before the slot is returned.
     #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
@@ -96,7 +109,7 @@ impl Connections {
     }
 
     fn position(&self, connection: Connection) -> Option<usize> {
-        self.held.iter().position(|it| Connection::to(&it.instance.target) == connection)
+        self.held.iter().position(|pooled| Connection::to(&pooled.instance.target) == connection)
     }
 
     pub(super) fn get(&mut self, connection: Connection) -> io::Result<&mut Instance> {
@@ -118,11 +131,11 @@ impl Connections {
     }
 
     pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Instance> {
-        self.held.iter_mut().map(|it| &mut it.instance)
+        self.held.iter_mut().map(|pooled| &mut pooled.instance)
     }
 
     fn list(&self) -> Vec<Connection> {
-        self.held.iter().map(|it| Connection::to(&it.instance.target)).collect()
+        self.held.iter().map(|pooled| Connection::to(&pooled.instance.target)).collect()
     }
 
     pub(super) fn has_slot(&self) -> bool {
@@ -146,8 +159,8 @@ impl Connections {
     pub(super) async fn until_connected(&mut self, due: Option<Instant>) -> Result<(), SqlError> {
         if let Some(due) = due {
             tokio::time::sleep_until(due.into()).await;
-            // The first statement reports an error.
-            if self.all().any(|it| it.is_busy())
+            // If this fails, the transaction's first statement reports the error.
+            if self.all().any(|instance| instance.is_busy())
                 || Box::pin(self.connection_for(Scope::All, self.context.any_shard(), Access::Write))
                     .await
                     .is_ok()
@@ -155,6 +168,7 @@ impl Connections {
                 return Ok(());
             }
         }
+
         if !self.settings.holds_locks {
             return std::future::pending().await;
         }
@@ -178,6 +192,7 @@ impl Connections {
     ) -> Result<Connection, QueryError> {
         self.check_terminated().await?;
         self.context.handle.interrupts.check()?;
+
         if access == Access::Read && self.context.direct.is_none() {
             for target in self.replicas(shard) {
                 self.take_slot(scope).await?;
@@ -189,6 +204,7 @@ impl Connections {
                 }
             }
         }
+
         let deadline = Instant::now() + self.context.router.shards.topology.primary_timeout;
         loop {
             let target = tokio::select! {
@@ -196,6 +212,7 @@ impl Connections {
                 target = self.context.router.shards.topology.wait_for_primary(shard, deadline) => target?,
                 error = self.context.handle.interrupts.raised() => return Err(error.into()),
             };
+
             self.take_slot(scope).await?;
             match self.connect(&target).await {
                 // The instance and this router get a new password at different times.
@@ -252,103 +269,59 @@ impl Connections {
         if reads.from != Source::Replica {
             return Vec::new();
         }
+
         let needed = self.written.get(&shard).copied().unwrap_or(0);
         let mut targets: Vec<Target> = self.context.router.shards.topology.shard(shard, |known| {
             let near = known.replicas.iter().filter(|replica| {
                 replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
             });
-            near.map(|it| Target {
+            near.map(|replica| Target {
                 shard,
                 role: Role::Replica,
                 term: known.term,
-                address: it.address.clone(),
+                address: replica.address.clone(),
             })
             .collect()
         });
+
         // Prefers the connected replica. New sessions start with different ones, to distribute the load.
         let connected = self.position(Connection { shard, role: Role::Replica });
         let connected = connected.map(|at| &self.held[at].instance);
-        let position =
-            connected.and_then(|it| targets.iter().position(|target| target.address == it.target.address));
+        let position = connected
+            .and_then(|instance| targets.iter().position(|target| target.address == instance.target.address));
         let first = position.unwrap_or(self.context.handle.key.1 as usize % targets.len().max(1));
         targets.rotate_left(first);
         targets
     }
 
+    /// Makes sure that the session holds an open connection to the target, with its settings.
     async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
         let connection = Connection::to(target);
-        if !self.get(connection).is_ok_and(|it| it.target == *target && it.is_open()) {
+        let is_connected =
+            self.get(connection).is_ok_and(|instance| instance.target == *target && instance.is_open());
+        if !is_connected {
             if self.settings.holds_locks && connection == Connection::primary(self.context.home()) {
                 return Err(locks_lost().into());
             }
-            self.held.retain(|it| Connection::to(&it.instance.target) != connection);
+            self.held.retain(|pooled| Connection::to(&pooled.instance.target) != connection);
             let pooled = self.obtain(target).await?;
             self.hold(pooled);
         }
+
         let (instance, settings) = self.with_settings(connection)?;
         settings.apply(instance).await?;
         Ok(connection)
     }
 
     fn hold(&mut self, pooled: Box<Pooled>) {
-        let at = self.held.partition_point(|it| it.instance.target.shard < pooled.instance.target.shard);
+        let at = self.held.partition_point(|held| held.instance.target.shard < pooled.instance.target.shard);
         self.held.insert(at, pooled);
         self.publish_processes();
     }
 
-    async fn obtain(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
-        match self.reuse(target).await {
-            Some(pooled) => Ok(pooled),
-            None => Box::pin(self.open_connection(target)).await,
-        }
-    }
-
-    /// An unused connection, without the state of its last session.
-    async fn reuse(&self, target: &Target) -> Option<Box<Pooled>> {
-        let mut pooled = self.context.router.pool.take(target, &self.login, self.settings.values())?;
-        pooled.instance.interrupts = self.context.handle.interrupts.clone();
-        if !pooled.is_clean || pooled.settings != *self.settings.values() {
-            let catalog = self.context.router.catalogs.cached(&self.context.database);
-            if catalog.as_ref().is_some_and(|it| it.snapshot.keeps_results) {
-                return None;
-            }
-            let sql = [reset_sql(catalog.is_none_or(|it| it.has_code()))]
-                .into_iter()
-                .chain(self.settings.sql())
-                .collect::<Vec<_>>()
-                .join("; ");
-            pooled.instance.query(&sql).await.ok()?;
-            pooled.instance.notices.clear();
-        }
-        pooled.instance.settings = self.settings.version();
-        Some(pooled)
-    }
-
-    async fn open_connection(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
-        let open = self.context.router.pool.make_room(target);
-        let mut instance = log_in(&self.context, target, &self.context.credentials).await?;
-        let current = Defaults::read(&mut instance).await?;
-        let own = self.defaults.get_or_init(|| current.clone());
-        if *own != current {
-            instance.abandon().await;
-            let login = own
-                .restoring(
-                    &current,
-                    &self.context.credentials,
-                    &mut *self.context.router.shards.at("postgres", target).await?,
-                )
-                .await?;
-            instance = log_in(&self.context, target, &login).await?;
-        }
-        check_parameters(&instance.parameters)?;
-        instance.interrupts = self.context.handle.interrupts.clone();
-        let (login, settings) = (self.login, self.settings.values().clone());
-        Ok(Box::new(Pooled { instance, login, settings, is_clean: false, _open: open }))
-    }
-
-    /// `is_clean`: the session has left nothing on them but its settings.
+    /// Returns the connections and the slot to the pool. `is_clean`: the session has left nothing on them but its settings.
     fn return_connections(&mut self, is_clean: bool) {
-        for mut pooled in self.held.drain(..).filter(|it| it.instance.can_be_shared()) {
+        for mut pooled in self.held.drain(..).filter(|pooled| pooled.instance.can_be_shared()) {
             pooled.is_clean = is_clean && pooled.instance.settings == self.settings.version();
             pooled.settings.clone_from(self.settings.values());
             pooled.instance.notices.clear();
@@ -360,11 +333,13 @@ impl Connections {
 
     /// Lets the checks for deadlocks and for termination see the connections.
     fn publish_processes(&mut self) {
-        self.termination.follow(&self.context, self.held.iter().map(|it| &it.instance));
-        let primaries = self.held.iter().map(|it| &it.instance).filter(|it| it.target.role == Role::Primary);
+        self.termination.follow(&self.context, self.held.iter().map(|pooled| &pooled.instance));
+
+        let instances = self.held.iter().map(|pooled| &pooled.instance);
+        let primaries = instances.filter(|instance| instance.target.role == Role::Primary);
         let mut activity = self.context.handle.activity();
         activity.backends.clear();
-        activity.backends.extend(primaries.map(|it| (it.target.shard, it.process.0)));
+        activity.backends.extend(primaries.map(|instance| (instance.target.shard, instance.process.0)));
     }
 
     /// For `readYourWrites`: records the WAL positions that replicas must reach before this client reads from them.
@@ -374,7 +349,8 @@ impl Connections {
         }
         self.written.extend(connections.iter().map(|connection| (connection.shard, u64::MAX)));
 
-        let (mut shards, mut reads) = (Vec::new(), Vec::new());
+        let mut shards = Vec::new();
+        let mut reads = Vec::new();
         for instance in self.several(connections) {
             shards.push(instance.target.shard);
             reads.push(instance.value("SELECT pg_current_wal_lsn() - '0/0'"));
@@ -383,14 +359,4 @@ impl Connections {
             self.written.extend(position.ok().and_then(|position| Some((shard, position.parse().ok()?))));
         }
     }
-}
-
-/// As on one server, a session outlives a change of its password.
-async fn log_in(context: &Context, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
-    let shards = &context.router.shards;
-    let connected = crate::rights::connect(shards, target, login).await;
-    let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
-    let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
-    let Some(password) = current.filter(|it| *it != login.password) else { return connected };
-    crate::rights::connect(shards, target, &Credentials { password, ..login.clone() }).await
 }

@@ -123,6 +123,7 @@ impl SessionSettings {
         Ok(())
     }
 
+    /// The values on this connection of the usual settings, the session's, and those in `changes`.
     pub(in crate::session) async fn read(
         &self,
         instance: &mut Instance,
@@ -142,6 +143,7 @@ impl SessionSettings {
              WHERE value IS NOT NULL",
             Vec::from_iter(names).join(", ")
         );
+
         let rows = instance.query(&sql).await?;
         let values: Values =
             rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok()).map(Into::into).collect();
@@ -213,21 +215,24 @@ impl Connections {
             self.settings.holds_locks = self.get(home)?.value(HOLDS_LOCKS).await? == "t";
         }
         let Some((last, others)) = changes.connections.split_last() else { return Ok(()) };
-        let (mut values, mut decided) = (Values::clone(&self.settings.values), BTreeSet::new());
+
+        let mut values = Values::clone(&self.settings.values);
+        // Settings whose value comes from the connection that has last named them.
+        let mut decided = BTreeSet::new();
         for connection in &changes.connections {
             let (instance, settings) = self.with_settings(*connection)?;
             // One shard's default must not replace another shard's change.
             let defaults =
                 if others.is_empty() { Vec::new() } else { instance.query(DEFAULTS).await?.concat() };
             let read = settings.read(instance, &changes).await?;
+
             // A library that is loaded removes unknown settings with its prefix, and rejects them from then on.
             values.retain(|name, _| read.contains_key(name) || !others.is_empty());
             for (name, value) in read {
                 let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
                 let is_change = self.settings.values.get(&name).map_or(!is_default, |known| *known != value);
-                if decided.contains(&name)
-                    || (name.starts_with("transaction_") && name != "transaction_timeout")
-                {
+                let is_of_transaction = name.starts_with("transaction_") && name != "transaction_timeout";
+                if decided.contains(&name) || is_of_transaction {
                     continue;
                 }
                 if is_change && changes.names.get(&name) == Some(connection) {
@@ -238,14 +243,17 @@ impl Connections {
                 }
             }
         }
+
         self.settings.note_change();
         let version = self.settings.version;
         let was_reset = values.get(APPLICATION_NAME).is_some_and(String::is_empty);
         let first_name = self.settings.application_name.clone().filter(|_| was_reset);
         values.extend(first_name.clone().map(|name| (APPLICATION_NAME.to_owned(), name)));
         if values != *self.settings.values || first_name.is_some() {
-            (self.settings.values, self.settings.version) = (Arc::new(values), self.settings.version + 1);
+            self.settings.values = Arc::new(values);
+            self.settings.version += 1;
         }
+
         let (instance, settings) = self.with_settings(*last)?;
         if !others.is_empty() || first_name.is_some() {
             settings.apply(instance).await?;
@@ -281,9 +289,11 @@ impl Connections {
                 instance.abandon().await;
             }
         }
+
         // Custom settings stay defined, with an empty value.
         let names = Arc::unwrap_or_clone(std::mem::take(&mut self.settings.values)).into_keys();
         self.settings.holds_locks = false;
+
         let mut changes = Changes::default();
         let is_open = self.get(first)?.is_open();
         changes.add(

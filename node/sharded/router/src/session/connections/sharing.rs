@@ -74,6 +74,7 @@ enum SequenceUse {
     Ended(Instant),
 }
 
+/// Which code may have left state on the connections.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     #[default]
@@ -89,7 +90,8 @@ impl Leftovers {
     }
 
     fn add(&mut self, cause: Cause) {
-        (self.cause, self.is_found) = (self.cause.max(cause), false);
+        self.cause = self.cause.max(cause);
+        self.is_found = false;
     }
 
     fn add_names(&mut self, text: &str) {
@@ -118,7 +120,7 @@ impl Connections {
                 Ok(State::Some) => true,
                 Ok(State::None) => false,
                 Ok(State::LostStatements) => {
-                    self.held.retain(|it| Connection::to(&it.instance.target) != connection);
+                    self.held.retain(|pooled| Connection::to(&pooled.instance.target) != connection);
                     false
                 }
                 Err(_) => self.get(connection).is_ok_and(crate::instance::Instance::is_open),
@@ -146,6 +148,7 @@ impl Connections {
         }
     }
 
+    /// Notes what the statement may leave on its connections.
     /// `is_first`: no earlier statement of its transaction has used a shard.
     pub(in crate::session) fn note_plan(
         &mut self,
@@ -159,11 +162,14 @@ impl Connections {
         if plan.reads && functions.all(|function| function.result == Type::TRIGGER.oid()) {
             return;
         }
-        let (leftovers, scan) = (&mut self.leftovers, &statement.scan);
+
+        let leftovers = &mut self.leftovers;
+        let scan = &statement.scan;
         let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
         let is_builtin = |name: &String| only_reads(name) && catalog.schema.only_reads(name);
         let is_known = !is_dynamic && scan.functions.iter().all(is_builtin);
         leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+
         let has_identity = |table: &String| {
             catalog
                 .schema
@@ -176,14 +182,17 @@ impl Connections {
         if is_dynamic {
             leftovers.add_names(&statement.text);
         }
-        let calls = |names: &[&str]| {
-            scan.functions.iter().any(|it| names.contains(&it.rsplit('.').next().unwrap_or(it)))
-        };
         leftovers.is_hidden |=
             scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING | Effects::HIDDEN_STATE);
+
         if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
             leftovers.used_sequence = Some(SequenceUse::Running);
         }
+        let calls = |names: &[&str]| {
+            scan.functions
+                .iter()
+                .any(|function| names.contains(&function.rsplit('.').next().unwrap_or(function)))
+        };
         if calls(&["currval", "lastval"]) && is_first {
             leftovers.used_sequence.take_if(|_| scan.changes == 0);
             let mut readers =
@@ -198,6 +207,7 @@ impl Connections {
         if !self.has_slot() {
             return false;
         }
+
         self.leftovers.is_kept = !self.leftovers.is_empty();
         if self.must_stay() || self.leftovers.is_found {
             self.set_usage(Usage::Pinned);
@@ -207,6 +217,7 @@ impl Connections {
             self.return_connections(true);
             return false;
         }
+
         if let Some(used @ SequenceUse::Running) = &mut self.leftovers.used_sequence {
             *used = SequenceUse::Ended(Instant::now());
         }
@@ -239,6 +250,7 @@ impl Connections {
                 return;
             }
         }
+
         self.leftovers = Leftovers::default();
         self.return_connections(false);
     }
@@ -283,7 +295,8 @@ impl Connections {
         // The client may have come to find out why the pool is full.
         self.allow_reserve();
 
-        let (router, user) = (&self.context.router, escape_literal(&self.context.credentials.user));
+        let router = &self.context.router;
+        let user = escape_literal(&self.context.credentials.user);
         let sql = format!(
             "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
                (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
@@ -293,8 +306,10 @@ impl Connections {
             Defaults::query("r.oid", "d.oid"),
             escape_literal(&self.context.database)
         );
+
         let _turn = router.login_turns.acquire().await;
-        let (topology, shard) = (&router.shards.topology, self.context.any_shard());
+        let topology = &router.shards.topology;
+        let shard = self.context.any_shard();
         let replica = || {
             topology.shard(shard, |known| {
                 let address = known.replicas.first()?.address.clone();
@@ -303,6 +318,7 @@ impl Connections {
         };
         let target = topology.primary(shard).or_else(replica);
         let row = async { router.shards.at("postgres", &target?).await.ok()?.query(&sql).await.ok()?.pop() };
+
         let facts = match row.await.as_deref() {
             Some([limit, facts, defaults]) => {
                 router.pool.resize(limit.parse().ok(), router.shards.settings.borrow().routers);

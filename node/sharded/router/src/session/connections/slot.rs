@@ -40,7 +40,8 @@ impl Connections {
             }
         }
 
-        let (router, interrupts) = (&self.context.router, &self.context.handle.interrupts);
+        let router = &self.context.router;
+        let interrupts = &self.context.handle.interrupts;
         let may_use_reserve = self.may_use_reserve && !self.must_stay();
         let within = router.shards.topology.primary_timeout;
         self.slot = Some(router.pool.slot(scope, may_use_reserve, within, interrupts).await?);

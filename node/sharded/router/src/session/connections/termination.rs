@@ -45,7 +45,7 @@ impl Termination {
         self.held.send_modify(|held| {
             held.0.clone_from(context);
             held.1.clear();
-            held.1.extend(instances.map(|it| Arc::downgrade(&it.incoming)));
+            held.1.extend(instances.map(|instance| Arc::downgrade(&instance.incoming)));
         });
     }
 
@@ -64,6 +64,7 @@ impl Termination {
         }
     }
 
+    /// Waits until the session is terminated, and returns the error for its client.
     pub(in crate::session) async fn found(&self) -> SqlError {
         self.cause.wait().await.clone()
     }
@@ -81,7 +82,7 @@ impl Termination {
     async fn look(&self) {
         let (context, connections) = self.held.borrow().clone();
         for connection in connections {
-            if let Some(connection) = connection.upgrade().filter(|it| it.has_ended())
+            if let Some(connection) = connection.upgrade().filter(|incoming| incoming.has_ended())
                 && *connection.was_terminated.get_or_init(|| has_ended_alone(&context, &connection)).await
             {
                 let why = "terminating connection due to administrator command";
@@ -94,12 +95,13 @@ impl Termination {
 impl Connections {
     /// Fails if the session has been terminated. Its statements on the other shards are then canceled.
     pub(in crate::session) async fn check_terminated(&mut self) -> Result<(), SqlError> {
-        if self.all().any(|it| it.incoming.has_ended()) {
+        if self.all().any(|instance| instance.incoming.has_ended()) {
             Box::pin(self.termination.look()).await;
         }
         if !self.termination.cause.initialized() {
             return Ok(());
         }
+
         for mut pooled in std::mem::take(&mut self.held) {
             Box::pin(pooled.instance.cancel_statement()).await;
         }
@@ -107,13 +109,16 @@ impl Connections {
     }
 }
 
+/// Whether the server of an ended connection still runs, and has not restarted since the connection was opened.
 async fn has_ended_alone(context: &Context, connection: &Incoming) -> bool {
-    let (shards, age) = (&context.router.shards, connection.opened.elapsed().as_secs_f64());
+    let shards = &context.router.shards;
+    let age = connection.opened.elapsed().as_secs_f64();
     if !shards.topology.has_role(&connection.target) || connection.is_outdated(&shards.topology.security) {
         return false;
     }
+
     let sql = format!("SELECT pg_catalog.now() - pg_catalog.pg_postmaster_start_time() > '{age:.3} s'");
-    match super::log_in(context, &connection.target, &context.credentials).await {
+    match super::obtain::log_in(context, &connection.target, &context.credentials).await {
         Ok(mut instance) => instance.value(&sql).await.is_ok_and(|is_same_server| is_same_server == "t"),
         // The server runs, but the user may not log in any more. A move closes a database with a limit of connections.
         Err(error @ QueryError::Postgres(_)) => error.code() != SqlState::TOO_MANY_CONNECTIONS,

@@ -10,7 +10,8 @@ use pg_query::NodeEnum;
 use quartet_pgwire::{Bind, Frame, Frontend, Reader};
 
 use super::Session;
-use super::extended::{Portal, check_parameter_count, with_whole_text};
+use super::extended::with_whole_text;
+use super::portals::{Portal, check_parameter_count};
 use crate::instance::QueryError;
 use crate::session::execute::batch::{Batch, Call};
 use crate::session::execute::prepared::Prepared;
@@ -23,7 +24,7 @@ const BYTES_MAX: usize = 4 << 20;
 const DESCRIBE_UNNAMED_PORTAL: &[u8] = b"P\0";
 
 impl Session {
-    /// Runs the next messages as a batch. False if they are none.
+    /// Runs the next messages as a batch. Returns false if they do not form one.
     pub(super) async fn run_batch(&mut self) -> Result<bool, QueryError> {
         let (mut batch, frames) = self.next_batch().await;
         if batch.len() < 2 {
@@ -31,9 +32,10 @@ impl Session {
         }
         self.transaction.connections.check_terminated().await?;
 
-        let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
+        let began = Instant::now();
+        let outer_reach = std::mem::take(&mut self.transaction.reach);
         let tag = self.executor().run_batch(&mut batch).await;
-        let reach = std::mem::replace(&mut self.transaction.reach, outer);
+        let reach = std::mem::replace(&mut self.transaction.reach, outer_reach);
 
         let mut calls = batch.into_started();
         let took = began.elapsed() / u32::try_from(calls.len().max(1)).unwrap_or(u32::MAX);
@@ -62,14 +64,16 @@ impl Session {
         Ok(true)
     }
 
-    /// Also returns the number of its messages.
+    /// The batch at the start of the pending messages, and the number of its messages.
     async fn next_batch(&mut self) -> (Batch, usize) {
-        let (mut batch, mut frames, mut bytes) = (Batch::default(), 0, 0);
+        let mut batch = Batch::default();
         let has_other_work = self.portals.iter().any(|(name, portal)| !name.is_empty() || portal.describe);
         if has_other_work || self.transaction.check_usable().is_err() {
             return (batch, 0);
         }
 
+        let mut frames = 0;
+        let mut bytes = 0;
         let mut unnamed = self.statements.get("").cloned();
         while batch.len() < CALLS_MAX
             && bytes < BYTES_MAX
@@ -100,12 +104,15 @@ impl Session {
             Some(_) => return None,
         };
         let mut execute = Reader::new(take(Frontend::Execute)?);
-        let (portal, limit) = (execute.text().ok()?, execute.u32().ok()?);
+        let portal = execute.text().ok()?;
+        let limit = execute.u32().ok()?;
 
         let has_parse = parse.is_some();
         if let Some(body) = parse {
             // The batch would not check a statement that it does not run.
-            bind.statement.is_empty().then_some(())?;
+            if !bind.statement.is_empty() {
+                return None;
+            }
             *unnamed = Some(self.parse_unnamed(Reader::new(body))?);
         }
         let prepared = if bind.statement.is_empty() {
@@ -122,8 +129,12 @@ impl Session {
     }
 
     fn parse_unnamed(&self, mut body: Reader) -> Option<Arc<Prepared>> {
-        let (name, text, types) = (body.text().ok()?, body.text().ok()?, body.list(Reader::u32).ok()?);
-        name.is_empty().then_some(())?;
+        let name = body.text().ok()?;
+        let text = body.text().ok()?;
+        let types = body.list(Reader::u32).ok()?;
+        if !name.is_empty() {
+            return None;
+        }
 
         let [statement] = <[_; 1]>::try_from(self.context.router.parsed.read(&text).ok()?).ok()?;
         Some(Prepared::new(Some(with_whole_text(statement, &text)), types, false))

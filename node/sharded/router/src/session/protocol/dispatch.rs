@@ -7,6 +7,7 @@ use quartet_pgwire::{Backend, Bind, SqlError, SqlState, code_of};
 use quartet_plan::{Action, Statement, Step};
 
 use super::Session;
+use super::extended::no_statement;
 use crate::instance::QueryError;
 use crate::session::context::Context;
 use crate::session::execute::Execution;
@@ -14,7 +15,7 @@ use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
 
 impl Session {
-    /// Like [`Self::execute`], for a statement of the client itself.
+    /// Runs a statement that the client has sent, and counts it in the metrics. Returns the command tag.
     pub(super) async fn run_statement(
         &mut self,
         prepared: &Prepared,
@@ -23,20 +24,22 @@ impl Session {
     ) -> Result<String, QueryError> {
         self.transaction.connections.check_terminated().await?;
         self.transaction.follow_client_check();
-        let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
+
+        let began = Instant::now();
+        let outer_reach = std::mem::take(&mut self.transaction.reach);
         if let Some(statement) = &prepared.statement {
             self.transaction.connections.note_statement(statement);
             self.knows_types |= super::new_shards::reads_types(statement);
         }
+
         let tag = self.execute(prepared, bind, describe).await;
-        self.context
-            .router
-            .metrics
-            .record_statement(std::mem::replace(&mut self.transaction.reach, outer), began.elapsed());
+
+        let reach = std::mem::replace(&mut self.transaction.reach, outer_reach);
+        self.context.router.metrics.record_statement(reach, began.elapsed());
         tag.map_err(|error| self.with_cause(error, prepared.statement.as_ref()))
     }
 
-    /// Sends the rows, and returns the command tag. It is empty for an empty statement.
+    /// Runs a statement and sends its rows. Returns the command tag, which is empty for an empty statement.
     pub(super) async fn execute(
         &mut self,
         prepared: &Prepared,
@@ -49,17 +52,14 @@ impl Session {
             Backend::NoData.write(&mut self.client.out);
         }
         let Some(statement) = &prepared.statement else { return Ok(String::new()) };
+
         let execution = Execution { prepared, statement, bind, describe };
         let shards = self.context.router.shards.count();
         self.context.check_support(statement)?;
-        if let Some(name) = statement.needs_block().filter(|_| self.transaction.is_pipeline()) {
-            let why = format!("{name} can only be used in transaction blocks");
-            if matches!(statement.action, Action::AllShards(_)) {
-                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
-            }
-            self.client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, &why);
-        }
-        if (statement.scan.changes > 0 || is_import(statement)) && !self.portals.is_empty() {
+        self.check_block(statement)?;
+
+        let changes_rows = statement.scan.changes > 0 || is_import(statement);
+        if changes_rows && !self.portals.is_empty() {
             self.start_bound_reads().await?;
         }
         if matches!(
@@ -68,6 +68,7 @@ impl Session {
         ) {
             self.transaction.note_query();
         }
+
         let tag = match &statement.action {
             _ if shards == 1
                 && let Some(name) = statement.inner_execute() =>
@@ -86,7 +87,7 @@ impl Session {
                 "DISCARD ALL".into()
             }
             Action::Declare => {
-                let is_portal = matches!(&statement.node, NodeEnum::DeclareCursorStmt(it) if self.portals.contains_key(&it.portalname));
+                let is_portal = self.declares_name_of_portal(statement);
                 Box::pin(self.executor().declare(execution, is_portal)).await?
             }
             Action::Fetch => Box::pin(self.executor().fetch_cursor(execution)).await?,
@@ -103,19 +104,9 @@ impl Session {
                 Box::pin(self.executor().close_all()).await?
             }
             Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
-            Action::Deallocate(Some(name)) => {
-                return Err(SqlError::new(
-                    SqlState::INVALID_SQL_STATEMENT_NAME,
-                    format!("prepared statement \"{name}\" does not exist"),
-                )
-                .into());
-            }
+            Action::Deallocate(Some(name)) => return Err(no_statement(name).into()),
             Action::Deallocate(None) => {
-                for name in
-                    self.statements.keys().filter(|name| !name.is_empty()).cloned().collect::<Vec<_>>()
-                {
-                    self.close_statement(&name);
-                }
+                self.close_named_statements();
                 "DEALLOCATE ALL".into()
             }
             Action::Copy => Box::pin(self.executor().copy(execution)).await?,
@@ -133,6 +124,7 @@ impl Session {
             }
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
+
         self.may_lack_extensions |= statement.concerns_extensions();
         self.record_sample(prepared, bind);
         if shards == 1 {
@@ -140,6 +132,24 @@ impl Session {
         }
         self.transaction.end_statement(&mut self.client).await?;
         Ok(tag)
+    }
+
+    /// Outside of a transaction block, PostgreSQL rejects some statements and warns about others. The shards cannot do so
+    /// in a pipeline, because that is a block there.
+    fn check_block(&mut self, statement: &Statement) -> Result<(), SqlError> {
+        if let Some(name) = statement.needs_block().filter(|_| self.transaction.is_pipeline()) {
+            let why = format!("{name} can only be used in transaction blocks");
+            if matches!(statement.action, Action::AllShards(_)) {
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why));
+            }
+            self.client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, &why);
+        }
+        Ok(())
+    }
+
+    fn declares_name_of_portal(&self, statement: &Statement) -> bool {
+        let NodeEnum::DeclareCursorStmt(declare) = &statement.node else { return false };
+        self.portals.contains_key(&declare.portalname)
     }
 
     pub(super) fn record_sample(&self, prepared: &Prepared, bind: &Bind) {
@@ -152,6 +162,7 @@ impl Session {
         }
     }
 
+    /// A failed transaction accepts only the statements that end the failure.
     pub(super) fn check_not_failed(&self, prepared: &Prepared) -> Result<(), SqlError> {
         match &prepared.statement {
             Some(statement) if !statement.ends_failure() => self.transaction.check_usable(),
@@ -159,6 +170,7 @@ impl Session {
         }
     }
 
+    /// Returns false if there is no prepared statement with this name.
     pub(super) fn close_statement(&mut self, name: &str) -> bool {
         let Some(prepared) = self.statements.remove(name) else { return false };
         if let Some(number) = prepared.own_number() {
@@ -167,7 +179,14 @@ impl Session {
         true
     }
 
-    /// Portals end with their transaction or savepoint.
+    fn close_named_statements(&mut self) {
+        let names: Vec<String> = self.statements.keys().filter(|name| !name.is_empty()).cloned().collect();
+        for name in names {
+            self.close_statement(&name);
+        }
+    }
+
+    /// Runs BEGIN, COMMIT, SAVEPOINT and the like. Portals end with their transaction or savepoint.
     async fn run_step(&mut self, step: &Step, statement: &Statement) -> Result<String, QueryError> {
         if matches!(step, Step::Commit | Step::Rollback | Step::Prepare) {
             self.portals.clear();
@@ -179,14 +198,15 @@ impl Session {
         Ok(tag)
     }
 
-    /// A manager cancels statements that would fill its volume.
+    /// A manager cancels statements that would fill its volume. The client then gets an error that names the volume.
     pub(super) fn with_cause(&self, error: QueryError, statement: Option<&Statement>) -> QueryError {
         let is_canceled =
             matches!(&error, QueryError::Postgres(body) if code_of(body) == SqlState::QUERY_CANCELED);
-        let adds_data = statement.is_some_and(|it| it.adds_data() || is_import(it));
+        let adds_data = statement.is_some_and(|statement| statement.adds_data() || is_import(statement));
         if !is_canceled || !adds_data || self.context.handle.interrupts.reason().is_some() {
             return error;
         }
+
         let shards: Vec<u16> = (0..self.context.router.shards.count()).collect();
         self.context.check_space(&shards).err().map_or(error, Into::into)
     }

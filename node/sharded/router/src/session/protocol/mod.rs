@@ -1,4 +1,19 @@
 //! Speaks the protocol with one client, and keeps its prepared statements and portals.
+//!
+//! [`serve`] logs the client in. [`Session::run`] then waits for a message and answers it, until the session ends. An error
+//! goes to the client through [`Session::fail`], and [`Session::ready`] ends the answer.
+//!
+//! | file | job |
+//! |---|---|
+//! | `startup` | the login |
+//! | `simple` | a Query message, which has the text of one or more statements |
+//! | `extended` | Parse, Bind, Describe, Execute and Close, in groups that end with Sync |
+//! | `portals` | a portal, which is a statement with its parameters: from Bind to its last row |
+//! | `batch` | finds the executions of a group that one shard can get together |
+//! | `dispatch` | passes a statement to the part of the session that runs it |
+//! | `named` | PREPARE and EXECUTE in SQL |
+//! | `new_shards` | takes the session to the new shards of a move |
+//! | `extensions` | waits until dropped extensions are back |
 
 mod batch;
 mod dispatch;
@@ -6,31 +21,31 @@ mod extended;
 mod extensions;
 mod named;
 mod new_shards;
+mod portals;
+mod simple;
 mod startup;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BufMut;
-use quartet_pgwire::{
-    Backend, Bind, Delivery, Field, Frame, Frontend, Reader, SqlError, SqlState, code_of, field_of,
-    with_position,
-};
+use quartet_pgwire::{Backend, Field, Frame, Frontend, SqlError, SqlState, code_of, field_of};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use self::extended::Portal;
+use self::portals::Portal;
 use super::client::Client;
 use super::connections::settings::locks_lost;
+use super::connections::termination::Termination;
 use super::context::Context;
 use super::execute::Executor;
 use super::execute::parts::Source;
 use super::execute::prepared::Prepared;
-use super::execute::response::Describe;
 use super::shared::Shared;
-use super::transaction::{Kind, Transaction};
+use super::transaction::Transaction;
 use crate::guard;
 use crate::instance::{QueryError, transaction_lost};
 use crate::interrupts::Interrupt;
@@ -46,11 +61,11 @@ struct Session {
     portals: HashMap<String, Portal>,
     /// The portals of shards that the current execution has opened.
     opened: Vec<Source>,
-    /// Names of the temporary relations that it may have on shard 0.
+    /// Names of the temporary relations that the session may have on shard 0.
     temporary: BTreeSet<String>,
     /// After an error, messages are skipped until Sync.
     skipping: bool,
-    /// Until it has returned its connections, or is known to need them.
+    /// Makes a move wait. The session keeps it until it has returned its connections, or is known to need them.
     pass: Option<crate::pause::Pass>,
     /// See [`new_shards::reads_types`].
     knows_types: bool,
@@ -58,6 +73,17 @@ struct Session {
     may_lack_extensions: bool,
     /// When `idle_in_transaction_session_timeout` ends the session, unless a message arrives.
     idle_until: Option<Instant>,
+}
+
+/// What has ended the wait for the client's next message.
+enum Event {
+    Message(Frame<Frontend>),
+    /// The session has done other work, and waits again.
+    OtherWork,
+    /// The client has ended the session.
+    Closed,
+    /// The session ends with this error.
+    Fatal(SqlError),
 }
 
 /// Serves one client until it disconnects.
@@ -81,6 +107,7 @@ pub(crate) async fn serve(
         Ok(None) => Ok(None),
         Err(error) => Err(error),
     };
+
     match ended {
         Ok(Some(client)) => Box::pin(client.linger()).await,
         Ok(None) => {}
@@ -116,65 +143,18 @@ impl Session {
         let _client = Counted::new(&self.context.router.metrics.clients);
         let mut stop = std::pin::pin!(stopped(&mut stops));
         let termination = self.transaction.connections.termination.clone();
-        let last = loop {
+
+        let fatal_error = loop {
             if let Some(error) = self.transaction.take_fatal_error() {
                 break error;
             }
-            let (is_idle, clock_due) = (!self.transaction.is_open(), self.transaction.clock_due());
-            let can_give_way = is_idle && self.transaction.connections.become_idle();
-            self.leave(can_give_way);
-            let (context, may_end) = (&self.context, is_idle && self.may_end_with_move());
-            let kept_until = self.transaction.connections.kept_for_currval_until();
-            let connections = &mut self.transaction.connections;
-            let at_once =
-                can_give_way && (connections.has_reserve() || connections.all().any(|it| it.is_outdated()));
-            let wanted = context.router.until_wanted(kept_until, at_once);
-            let frame = tokio::select! {
-                biased;
-                error = termination.found() => break error,
-                connected = self.transaction.connections.until_connected(clock_due) => {
-                    if let Err(error) = connected {
-                        break error;
-                    }
-                    // The first statement reports an error.
-                    Box::pin(self.transaction.start_clock()).await.ok();
-                    continue;
-                }
-                () = &mut stop, if is_idle => {
-                    break SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection because the router is shutting down");
-                }
-                () = wanted, if can_give_way => {
-                    Box::pin(self.transaction.connections.give_way(&mut self.client)).await;
-                    continue;
-                }
-                _ = context.router.successor.wait(), if may_end => match self.enter().await {
-                    Ok(()) => continue,
-                    Err(error) => break error,
-                },
-                notifications = self.transaction.listening.next(), if is_idle => {
-                    match notifications {
-                        Ok(notifications) => self.client.forward(&notifications),
-                        Err(error) => break error,
-                    }
-                    self.client.flush().await.map_err(|error| io::Error::other(error.describe()))?;
-                    continue;
-                }
-                frame = self.client.receive() => frame,
-                error = idle_timeout(self.idle_until) => break error,
+            let frame = match self.next_event(stop.as_mut(), &termination).await? {
+                Event::Message(frame) => frame,
+                Event::OtherWork => continue,
+                Event::Closed => return Ok(Some(self.client)),
+                Event::Fatal(error) => break error,
             };
-            let frame = match frame {
-                Ok(Some(frame)) if frame.tag != Frontend::Terminate => frame,
-                Ok(_) => {
-                    if can_give_way {
-                        Box::pin(self.transaction.connections.give_way(&mut self.client)).await;
-                    }
-                    return Ok(Some(self.client));
-                }
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, error.to_string());
-                }
-                Err(error) => return Err(error),
-            };
+
             self.idle_until = None;
             // As in PostgreSQL, a request to cancel has no effect on an idle session.
             self.context.handle.interrupts.take();
@@ -184,7 +164,8 @@ impl Session {
             self.context.handle.activity().busy_since = Some(Instant::now());
             self.transaction.connections.set_usage(Usage::Active);
             self.transaction.follow_client_check();
-            let ended = match frame.tag {
+
+            let answered = match frame.tag {
                 Frontend::Query | Frontend::FunctionCall if self.skipping => Ok(()),
                 Frontend::FunctionCall => Box::pin(self.call_function(frame)).await,
                 Frontend::Query => self.simple(frame).await,
@@ -199,27 +180,88 @@ impl Session {
                 Frontend::CopyData | Frontend::CopyDone | Frontend::CopyFail => Ok(()),
                 _ => break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "invalid frontend message type"),
             };
+
             self.context.handle.activity().busy_since = None;
             self.client.shrink();
-            match ended {
+            match answered {
                 Ok(()) => {}
                 Err(QueryError::Client(error)) => return Err(error),
                 Err(QueryError::Router(error)) if error.fatal => break error,
                 Err(other) => return Err(io::Error::other(other.describe())),
             }
         };
-        last.write(&mut self.client.out);
+
+        fatal_error.write(&mut self.client.out);
         self.client.close().await.map(|()| None)
     }
 
-    /// Runs a simple query. Several statements form one transaction, unless they contain transaction commands.
-    async fn simple(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
-        self.statements.remove("");
-        self.portals.remove("");
-        if let Err(error) = self.simple_statements(frame).await {
-            self.fail(error).await?;
+    /// Waits for the client's next message, and for everything else that a waiting session must react to.
+    async fn next_event(
+        &mut self,
+        stop: Pin<&mut impl Future<Output = ()>>,
+        termination: &Termination,
+    ) -> io::Result<Event> {
+        let is_idle = !self.transaction.is_open();
+        let clock_due = self.transaction.clock_due();
+        let can_give_way = is_idle && self.transaction.connections.become_idle();
+        self.leave(can_give_way);
+
+        let context = &self.context;
+        let may_end = is_idle && self.may_end_with_move();
+        let kept_until = self.transaction.connections.kept_for_currval_until();
+        let connections = &mut self.transaction.connections;
+        let at_once = can_give_way
+            && (connections.has_reserve() || connections.all().any(|instance| instance.is_outdated()));
+        let connections_wanted = context.router.until_wanted(kept_until, at_once);
+
+        let received = tokio::select! {
+            biased;
+            error = termination.found() => return Ok(Event::Fatal(error)),
+            connected = self.transaction.connections.until_connected(clock_due) => {
+                if let Err(error) = connected {
+                    return Ok(Event::Fatal(error));
+                }
+                // If this fails, the transaction's first statement reports the error.
+                Box::pin(self.transaction.start_clock()).await.ok();
+                return Ok(Event::OtherWork);
+            }
+            () = stop, if is_idle => {
+                let why = "terminating connection because the router is shutting down";
+                return Ok(Event::Fatal(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why)));
+            }
+            () = connections_wanted, if can_give_way => {
+                Box::pin(self.transaction.connections.give_way(&mut self.client)).await;
+                return Ok(Event::OtherWork);
+            }
+            _ = context.router.successor.wait(), if may_end => match self.enter().await {
+                Ok(()) => return Ok(Event::OtherWork),
+                Err(error) => return Ok(Event::Fatal(error)),
+            },
+            notifications = self.transaction.listening.next(), if is_idle => {
+                match notifications {
+                    Ok(notifications) => self.client.forward(&notifications),
+                    Err(error) => return Ok(Event::Fatal(error)),
+                }
+                self.client.flush().await.map_err(|error| io::Error::other(error.describe()))?;
+                return Ok(Event::OtherWork);
+            }
+            received = self.client.receive() => received,
+            error = idle_timeout(self.idle_until) => return Ok(Event::Fatal(error)),
+        };
+
+        match received {
+            Ok(Some(frame)) if frame.tag != Frontend::Terminate => Ok(Event::Message(frame)),
+            Ok(_) => {
+                if can_give_way {
+                    Box::pin(self.transaction.connections.give_way(&mut self.client)).await;
+                }
+                Ok(Event::Closed)
+            }
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Ok(Event::Fatal(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, error.to_string())))
+            }
+            Err(error) => Err(error),
         }
-        self.ready().await
     }
 
     async fn call_function(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
@@ -229,42 +271,6 @@ impl Session {
         self.ready().await
     }
 
-    async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
-        let text = Reader::new(frame.body).text()?;
-        if let Some(prepared) = self.executor().prepare_by_template(&text).await? {
-            let mut bind = Bind::default();
-            // Without a backslash, no setting can make PostgreSQL see more than one statement.
-            bind.delivery = if text.contains('\\') { Delivery::Whole } else { Delivery::Simple };
-            let tag = self.run_statement(&prepared, &bind, Describe::RowsOnly).await?;
-            self.transaction.end_implicit(&mut self.client).await?;
-            self.client.complete(&tag);
-            return Ok(());
-        }
-        let statements = self.executor().read(&text).await?;
-        if statements.is_empty() {
-            Backend::EmptyQueryResponse.write(&mut self.client.out);
-        }
-        let count = statements.len();
-        for (number, statement) in (1..).zip(statements) {
-            if count > 1 {
-                self.transaction.begin(Kind::Message);
-            }
-            let offset = statement.offset;
-            let prepared = Prepared::new(Some(statement), Vec::new(), false);
-            let tag = self.run_statement(&prepared, &Bind::default(), Describe::RowsOnly).await.map_err(
-                |error| match error {
-                    QueryError::Postgres(body) => QueryError::Postgres(with_position(&body, Some(offset))),
-                    other => other,
-                },
-            )?;
-            if number == count {
-                self.transaction.end_implicit(&mut self.client).await?;
-            }
-            self.client.complete(&tag);
-        }
-        Ok(())
-    }
-
     /// Sends an error to the client. The current transaction has then failed. Returns errors that end the session.
     async fn fail(&mut self, error: QueryError) -> Result<(), QueryError> {
         self.transaction.connections.check_terminated().await?;
@@ -272,28 +278,13 @@ impl Session {
         if self.transaction.connections.settings.holds_locks && self.transaction.connections.is_lost(home) {
             return Err(locks_lost().into());
         }
+
         let interrupt = self.context.handle.interrupts.take();
-        let error = match error {
-            QueryError::Postgres(_)
-                if interrupt == Some(Interrupt::Deadlock) && error.code() == SqlState::QUERY_CANCELED =>
-            {
-                Interrupt::Deadlock.error().into()
-            }
-            QueryError::Postgres(body)
-                if code_of(&body) == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE
-                    && matches!(&field_of(&body, Field::Routine)[..], "currval_oid" | "lastval") =>
-            {
-                let hint = "If the router's pool is full, the value can be lost when its transaction ends. Use RETURNING.";
-                SqlError::new(code_of(&body), field_of(&body, Field::Message)).hint(hint).into()
-            }
-            other => guard::as_refusal(other),
-        };
+        let error = for_client(error, interrupt);
         let is_lost = matches!(error, QueryError::ConnectionLost(_));
-        self.context.router.metrics.record_error(&if is_lost {
-            transaction_lost("").code
-        } else {
-            error.code()
-        });
+        let code = if is_lost { transaction_lost("").code } else { error.code() };
+        self.context.router.metrics.record_error(&code);
+
         match error {
             QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),
             QueryError::Postgres(body) => {
@@ -305,10 +296,12 @@ impl Session {
             }
             QueryError::Router(_) | QueryError::Client(_) => return Err(error),
         }
+
         self.transaction.abort(&mut self.client).await;
         Ok(())
     }
 
+    /// Tells the client that it can send its next request.
     async fn ready(&mut self) -> Result<(), QueryError> {
         if !self.transaction.is_open() && std::mem::take(&mut self.may_lack_extensions) {
             Box::pin(extensions::wait(&self.context)).await;
@@ -322,5 +315,24 @@ impl Session {
             self.idle_until = self.transaction.timers().idle.map(|timeout| Instant::now() + timeout);
         }
         Ok(())
+    }
+}
+
+/// Replaces the errors of shards that would not tell the client their real cause.
+fn for_client(error: QueryError, interrupt: Option<Interrupt>) -> QueryError {
+    match error {
+        QueryError::Postgres(_)
+            if interrupt == Some(Interrupt::Deadlock) && error.code() == SqlState::QUERY_CANCELED =>
+        {
+            Interrupt::Deadlock.error().into()
+        }
+        QueryError::Postgres(body)
+            if code_of(&body) == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE
+                && matches!(&field_of(&body, Field::Routine)[..], "currval_oid" | "lastval") =>
+        {
+            let hint = "If the router's pool is full, the value can be lost when its transaction ends. Use RETURNING.";
+            SqlError::new(code_of(&body), field_of(&body, Field::Message)).hint(hint).into()
+        }
+        other => guard::as_refusal(other),
     }
 }

@@ -21,23 +21,26 @@ impl Session {
         if let Action::Refused(error) = query.action {
             return Err(error.into());
         }
+
         let mut types = Vec::new();
         if let Some(list) = outline.enclosed().filter(|_| !prepare.argtypes.is_empty()) {
             types = self.type_oids(&Outline::items(list)).await.map_err(without_position)?;
         }
+
         let prepared = Prepared::new(Some(query), types, true);
         self.executor().describe(&prepared).await.map_err(without_position)?;
         self.add_statement(prepare.name.clone(), prepared)?;
         Ok("PREPARE".into())
     }
 
-    /// 0 for `unknown`, which lets PostgreSQL infer the type.
+    /// The OIDs of these types. It is 0 for `unknown`, which lets PostgreSQL infer the type.
     async fn type_oids(&mut self, names: &[&str]) -> Result<Vec<u32>, QueryError> {
         let is_unknown = |name: &str| name.trim().eq_ignore_ascii_case("unknown");
         let cast = |(number, name): (usize, &&str)| {
             format!("CAST(${number} AS {}\n)", if is_unknown(name) { "text" } else { name })
         };
         let casts: Vec<String> = (1..).zip(names).map(cast).collect();
+
         let probe =
             Prepared::new(Some(read_part(Some(&format!("SELECT {}", casts.join(", "))))?), Vec::new(), false);
         let oids = self.executor().describe(&probe).await?.parameters.clone();
@@ -47,7 +50,9 @@ impl Session {
     pub(super) async fn execute_named(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let NodeEnum::ExecuteStmt(call) = &execution.statement.node else { return Ok(String::new()) };
         let prepared = self.named_query(call)?;
-        let (types, mut values) = (prepared.types(), Vec::new());
+
+        let types = prepared.types();
+        let mut values = Vec::new();
         if !types.is_empty() {
             if call.params.len() != types.len() {
                 let why = format!("wrong number of parameters for prepared statement \"{}\"", call.name);
@@ -55,6 +60,7 @@ impl Session {
             }
             values = self.executor().arguments(execution, &types).await.map_err(without_position)?;
         }
+
         let bind = Bind::default().and(values).with_results(execution.bind.results.clone());
         Box::pin(self.execute(&prepared, &bind, execution.describe)).await.map_err(without_position)
     }
@@ -67,6 +73,7 @@ impl Session {
             return self.executor().describe(prepared).await;
         };
         let Ok(prepared) = self.named_query(call) else { return Ok(Arc::default()) };
+
         let own = Box::pin(self.executor().describe(&prepared)).await?;
         Ok(Arc::new(Description {
             parameters: Vec::new(),
@@ -78,7 +85,7 @@ impl Session {
 
     fn named_query(&self, call: &ExecuteStmt) -> Result<Arc<Prepared>, SqlError> {
         let prepared = self.statement(&call.name)?;
-        if prepared.statement.as_ref().is_some_and(|it| it.action == Action::Query) {
+        if prepared.statement.as_ref().is_some_and(|statement| statement.action == Action::Query) {
             return Ok(prepared);
         }
         Err(SqlError::unsupported(

@@ -13,7 +13,7 @@ use super::Session;
 /// Lower OIDs are the same in every database.
 const FIRST_OWN_OID: u32 = 16384;
 
-/// Whether a driver may learn from it what the OID of a type means.
+/// Whether a driver may learn from the statement what the OID of a type means.
 pub(super) fn reads_types(statement: &Statement) -> bool {
     statement.scan.relations.iter().any(|(_, name)| name == "pg_type")
 }
@@ -49,22 +49,25 @@ impl Session {
         while let Some(next) = router.successor.get() {
             router = next.clone();
         }
+
         let mut statements = self.statements.iter().filter(|(name, _)| !name.is_empty());
-        let mut is_bound = self.transaction.connections.has_slot()
+        let mut must_end = self.transaction.connections.has_slot()
             || self.context.direct.is_some()
-            || statements.any(|(_, it)| it.highest_type() >= FIRST_OWN_OID);
+            || statements.any(|(_, prepared)| prepared.highest_type() >= FIRST_OWN_OID);
         if self.knows_types {
-            is_bound |= router.catalogs.get(&self.context.database).await.ok().is_none_or(|catalog| {
+            must_end |= router.catalogs.get(&self.context.database).await.ok().is_none_or(|catalog| {
                 let tables: std::collections::HashSet<_> =
-                    catalog.snapshot.relations.iter().map(|it| &it.path).collect();
-                catalog.snapshot.types.iter().any(|it| it.category != 'A' && !tables.contains(&it.path))
+                    catalog.snapshot.relations.iter().map(|relation| &relation.path).collect();
+                catalog.snapshot.types.iter().any(|own| own.category != 'A' && !tables.contains(&own.path))
             });
         }
-        if is_bound {
+
+        if must_end {
             let why = "terminating connection because the database has moved to new shards";
             return Err(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why)
                 .hint("Connect again. No statement was interrupted."));
         }
+
         self.context = Arc::new(self.context.on(router));
         self.transaction.move_to(self.context.clone());
         Ok(())

@@ -46,28 +46,31 @@ pub(super) async fn start_session(
     has_slot: bool,
 ) -> io::Result<Option<Session>> {
     keep_alive(&stream)?;
-    let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let accepted = timeout(LOGIN_TIMEOUT, router.shards.topology.security.accept_postgres(stream));
-    let mut client = Client::new(accepted.await.map_err(late)??);
+    let mut client = Client::new(accepted.await.map_err(timed_out)??);
     let mut credentials =
-        match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(late)? {
+        match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(timed_out)? {
             Ok(Some(credentials)) => credentials,
             Ok(None) => return Ok(None),
             Err(error) => return client.refuse(error).await,
         };
     client.frames.lock().await.trust();
+
     let database = credentials.options.iter().find(|(name, _)| name == "database").map(|(_, name)| name);
     let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
     let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
     let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
-    let own = [
+
+    let router_settings = [
         ("quartet.session", Context::kind(&router, direct)),
         ("quartet.scope", ""),
         ("quartet.repeated", ""),
         ("quartet.now", ""),
         ("quartet.confined", ""),
     ];
-    credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    credentials.options.extend(router_settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
     let handle = router.sessions.register(&credentials.user);
     let context = Arc::new(Context { router, direct, credentials, database, handle });
     if replication::mode(&context.credentials).is_some() {
@@ -76,6 +79,7 @@ pub(super) async fn start_session(
             Err(error) => client.refuse(error).await,
         };
     }
+
     let mut session = Session {
         transaction: Transaction::new(context.clone(), application_name),
         context,
@@ -102,12 +106,10 @@ impl Session {
         self.enter().await?;
         if let Some(shard) = self.context.direct.filter(|shard| *shard >= self.context.router.shards.count())
         {
-            return Err(SqlError::new(
-                SqlState::CANNOT_CONNECT_NOW,
-                format!("shard {shard} no longer exists"),
-            )
-            .into());
+            let why = format!("shard {shard} no longer exists");
+            return Err(SqlError::new(SqlState::CANNOT_CONNECT_NOW, why).into());
         }
+
         let topology = self.context.router.shards.topology.clone();
         let deadline = Instant::now() + topology.primary_timeout;
         // Direct access does not depend on shard 0. It needs the catalog only to open a new database.
@@ -120,6 +122,7 @@ impl Session {
                 _ => break,
             }
         }
+
         self.transaction.connections.identify().await;
         let connection =
             self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?;
@@ -127,6 +130,7 @@ impl Session {
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.
         self.transaction.timers_of_login = Timers::read(instance).await.unwrap_or_default();
+
         Backend::KeyData.write_with(&mut self.client.out, |out| {
             out.put_u32(self.context.handle.key.0);
             out.put_u32(self.context.handle.key.1);
@@ -139,6 +143,7 @@ impl Client {
     async fn log_in(&mut self, router: &Shared, has_slot: bool) -> Result<Option<Credentials>, QueryError> {
         let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
         let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
+
         if !router.shards.topology.security.admits(self.peer, Port::Clients) {
             let why = "this database requires TLS; use sslmode=verify-full or sslmode=require";
             return refused(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why);
@@ -152,6 +157,7 @@ impl Client {
         if !has_slot {
             return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         }
+
         let user = options.extract_if(.., |(name, _)| name == "user").map(|(_, user)| user).next();
         let Some(user) = user.filter(|user| !user.is_empty()) else {
             return refused(
@@ -159,26 +165,30 @@ impl Client {
                 "no PostgreSQL user name specified in startup packet",
             );
         };
+
         // The directory also contains the passwords of internal users.
         let listed = router.shards.users.special()?.contains_key(&user)
             || router.shards.settings.borrow().users.contains(&user);
         let password = self.authenticate(router, &user, listed).await?;
+
         let rights = router.shards.users.access(&user)?;
         // Sessions share connections only if their options are equal. So this one gets none with earlier rights.
         options.retain(|(name, _)| name != ACCESS);
-        options.extend(rights.map(|it| (ACCESS.to_owned(), it.access.role(&it.database))));
+        options.extend(rights.map(|rights| (ACCESS.to_owned(), rights.access.role(&rights.database))));
         Ok(Some(Credentials { user, password, options }))
     }
 
+    /// The parameters of the startup message. `None` after a cancel request, or if the client has gone.
     async fn first_message(&mut self, router: &Shared) -> Result<Option<Vec<(String, String)>>, QueryError> {
         loop {
             let message = self.frames.lock().await.startup_message().await;
             let Some(body) = message.map_err(QueryError::Client)? else {
                 return Ok(None);
             };
+
             let mut body = Reader::new(body);
             match body.u32()? {
-                // It has arrived in pieces, or inside of TLS.
+                // This request for encryption has arrived in pieces, or inside of TLS.
                 TLS | GSS => {
                     self.out.put_u8(NO_ENCRYPTION);
                     self.flush().await?;
@@ -234,17 +244,20 @@ impl Client {
             put_text(out, "SCRAM-SHA-256");
             out.put_u8(0);
         });
+
         let mut first = Reader::new(self.response().await?);
         let mechanism = first.text()?;
         if mechanism != "SCRAM-SHA-256" {
             let why = "client selected an invalid SASL authentication mechanism";
             return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
         }
+
         let message = first.value()?.unwrap_or_default();
         let password = router.shards.users.password(user).filter(|_| listed);
         let (login, challenge) =
             Login::start(&router.shards.users, user, password.as_deref(), &text(&message)?)?;
         self.sasl(authentication::SASL_CONTINUE, &challenge);
+
         let proof = self.response().await?;
         let signature = login.finish(&text(&proof)?)?;
         self.sasl(authentication::SASL_FINAL, &signature);

@@ -96,7 +96,8 @@ impl Relay {
 }
 
 async fn connect(context: &Context) -> Result<Instance, QueryError> {
-    let (shards, mut login) = (&context.router.shards, context.credentials.clone());
+    let shards = &context.router.shards;
+    let mut login = context.credentials.clone();
     if !shards.users.access(&login.user)?.is_some_and(|rights| rights.replication) {
         return Err(SqlError::new(
             SqlState::INSUFFICIENT_PRIVILEGE,
@@ -114,6 +115,7 @@ async fn connect(context: &Context) -> Result<Instance, QueryError> {
             "Connect to the Services NAME-shard-0, NAME-shard-1 and so on.",
         )
     })?;
+
     // With the name of a replica, a consumer would confirm synchronous commits. The timeout of replicas is too short.
     let own =
         [("application_name", "change stream"), ("wal_sender_timeout", "1min"), ("row_security", "off")];
@@ -121,6 +123,7 @@ async fn connect(context: &Context) -> Result<Instance, QueryError> {
     let target =
         shards.topology.wait_for_primary(shard, Instant::now() + shards.topology.primary_timeout).await?;
     let mut primary = rights::connect(shards, &target, &login).await?;
+
     // A move closes a database with this limit, which PostgreSQL does not apply to replication.
     let limit = "SET LOCAL search_path = pg_catalog, pg_temp; SELECT datconnlimit FROM pg_database WHERE datname = current_database()";
     if primary.value(limit).await? == "0" {

@@ -1,20 +1,28 @@
 //! Gives a transaction the time of its BEGIN.
 //!
 //! `now()` is the time at which the first shard joins. With several shards, the router waits a moment for the first
-//! statement, so that a transaction for one key needs no other shard.
+//! statement, so that a transaction for one key needs no other shard. The other shards get that time in `quartet.now`.
 
 use std::time::{Duration, Instant};
 
+use postgres_protocol::escape::escape_literal;
+
 use super::{Kind, Transaction};
 use crate::instance::QueryError;
+use crate::session::connections::Connection;
 
 const FIRST_STATEMENT_WAIT: Duration = Duration::from_millis(10);
+/// Proves that the router has set the time, because the request begins with that. A replica may lack the function.
+const CONFIRM_TIME: &str = "DO $$ BEGIN IF pg_catalog.to_regproc('quartet.confirm_time') IS NOT NULL \
+    THEN PERFORM quartet.confirm_time(); END IF; END $$";
 
 impl Transaction {
     /// When [`Self::start_clock`] is due, if the transaction has no time yet.
     pub(in crate::session) fn clock_due(&self) -> Option<Instant> {
-        let open =
-            self.open.as_ref().filter(|it| it.kind == Kind::Block && !it.failed && it.clock.is_none())?;
+        let open = self
+            .open
+            .as_ref()
+            .filter(|open| open.kind == Kind::Block && !open.failed && open.clock.is_none())?;
         Some(open.untimed_since? + FIRST_STATEMENT_WAIT)
     }
 
@@ -40,6 +48,45 @@ impl Transaction {
 
     /// Whether a statement of the open transaction has used a shard.
     pub(in crate::session) fn has_used_shard(&self) -> bool {
-        self.open.as_ref().is_some_and(|it| it.clock.is_some())
+        self.open.as_ref().is_some_and(|open| open.clock.is_some())
+    }
+
+    /// Sets `quartet.now` on those of these connections that do not have the time of the transaction.
+    pub(super) async fn share_time(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+        for connection in connections {
+            let mut participants = self.open.iter().flat_map(|open| &open.participants);
+            if self.has_own_time(*connection)
+                || participants
+                    .any(|participant| participant.connection == *connection && participant.has_time)
+            {
+                continue;
+            }
+
+            let time = escape_literal(&self.transaction_time().await?);
+            self.connections
+                .get(*connection)?
+                .queue(&format!("SET LOCAL quartet.now = {time}; {CONFIRM_TIME}"))?;
+            for participant in self.open.iter_mut().flat_map(|open| &mut open.participants) {
+                participant.has_time |= participant.connection == *connection;
+            }
+        }
+        Ok(())
+    }
+
+    /// The time at which the transaction began, in the format of ISO 8601. Empty before the first statement.
+    pub(in crate::session) async fn transaction_time(&mut self) -> Result<String, QueryError> {
+        let Some((clock, time)) = self.open.as_mut().and_then(|open| open.clock.as_mut()) else {
+            return Ok(String::new());
+        };
+        let now = "SELECT pg_catalog.to_json(pg_catalog.now()) OPERATOR(pg_catalog.#>>) '{}'";
+        match time {
+            Some(time) => Ok(time.clone()),
+            None => Ok(time.insert(self.connections.get(*clock)?.value(now).await?).clone()),
+        }
+    }
+
+    /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.
+    pub(in crate::session) fn has_own_time(&self, connection: Connection) -> bool {
+        self.open.as_ref().and_then(|open| open.clock.as_ref()).is_none_or(|(clock, _)| *clock == connection)
     }
 }

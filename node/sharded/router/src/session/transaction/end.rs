@@ -40,11 +40,13 @@ impl Transaction {
             }
         }
 
-        let is_definition = self.take_defined() || self.open.as_ref().is_some_and(|it| it.catalog.is_some());
-        if is_definition {
+        let has_defined =
+            self.take_defined() || self.open.as_ref().is_some_and(|open| open.catalog.is_some());
+        if has_defined {
             self.context.router.catalogs.announce_change(&self.context.database).await;
         }
-        // Shards that only have its settings are left.
+
+        // The shards that have only got the transaction's settings are still in it.
         let interrupt = self.context.handle.interrupts.take();
         self.end(client, if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
         if let Some(interrupt) = interrupt.filter(|_| outcome.is_err()) {
@@ -62,16 +64,18 @@ impl Transaction {
         let Some(transaction) = self.open.take() else { return };
         self.cursors.end_transaction(sql == "COMMIT");
         self.listening.end_transaction(sql == "COMMIT");
+
         let mut instances = self.connections.several(&transaction.connections(|_| true));
         for instance in &mut instances {
             instance.keep_open = false;
         }
         if instances.len() > 1 && !transaction.changes.is_empty() {
-            // Its settings may have ended differently, for example on a shard that was prepared.
+            // The transaction's settings may have ended differently, for example on a shard that was prepared.
             for instance in &mut instances {
                 instance.settings = 0;
             }
         }
+
         let ends = instances.into_iter().filter(|instance| instance.is_busy()).map(async |instance| {
             // PostgreSQL rolls back the transaction of a closed connection.
             if !instance.topology.has_role(&instance.target) || instance.query(sql).await.is_err() {
@@ -79,6 +83,7 @@ impl Transaction {
             }
         });
         futures::future::join_all(ends.collect::<Vec<_>>()).await;
+
         if let Err(error) = self.connections.read_back(client, transaction.changes).await
             && sql == "COMMIT"
         {
@@ -89,7 +94,7 @@ impl Transaction {
 }
 
 impl Open {
-    /// `instances`: the shards that it has used, in their order.
+    /// Commits on the shards that the transaction has used. `instances` is in the order of the shards.
     async fn commit_on(
         &self,
         committer: Committer<'_>,
@@ -98,11 +103,12 @@ impl Open {
         let changes_only_rows = self.changes.is_empty() && self.catalog.is_none();
         for instance in instances.iter_mut() {
             instance.notices.clear();
-            // It may have been made read-only, or have got deferred triggers.
-            instance.has_written &= changes_only_rows && self.steps.iter().all(|it| it.savepoint.is_some());
+            // The transaction may have been made read-only, or have got deferred triggers.
+            instance.has_written &=
+                changes_only_rows && self.steps.iter().all(|step| step.savepoint.is_some());
         }
 
-        let has_version = self.catalog.as_ref().is_some_and(|it| it.snapshot.version().is_some());
+        let has_version = self.catalog.as_ref().is_some_and(|catalog| catalog.snapshot.version().is_some());
         if has_version && instances.len() > 1 {
             Box::pin(renew_version(instances)).await?;
         }
@@ -117,7 +123,7 @@ impl Open {
         committer.commit(instances, is_serializable).await
     }
 
-    /// They come from deferred triggers. Those of a reference table fire on every shard.
+    /// Passes on the notices of deferred triggers. A reference table's triggers fire on every shard, so only shard 0's count.
     fn forward_notices(&self, instance: &mut Instance, client: &mut Client) {
         let is_repeated = |notice: &Frame| {
             let caller = field_of(&notice.body, Field::Where);

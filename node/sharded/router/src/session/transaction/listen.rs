@@ -73,10 +73,11 @@ impl Transaction {
             let why = format!("a session can listen on at most {CHANNELS_MAX} channels");
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, why).into());
         }
+
         let (change, tag) = match &statement.node {
             NodeEnum::ListenStmt(listen) => {
-                let (channel, source) =
-                    (&listen.conditionname, (self.context.database.clone(), self.context.direct));
+                let channel = &listen.conditionname;
+                let source = (self.context.database.clone(), self.context.direct);
                 let subscription = match self.listening.subscription(channel) {
                     Some(known) => known,
                     None => {
@@ -94,6 +95,7 @@ impl Transaction {
             }
             _ => return Ok(String::new()),
         };
+
         self.listening.changes.push((self.counter, change));
         Ok(tag.into())
     }

@@ -1,11 +1,28 @@
-//! The start of transactions, and their savepoints.
+//! Makes the transactions on several shards look like one.
+//!
+//! [`Transaction::begin`] uses no shard. A shard joins when a statement needs it, and is then a *participant*. It gets
+//! the BEGIN, and the savepoints and settings that it has missed. This file has the state, and runs the client's
+//! transaction commands ([`Transaction::step`]).
+//!
+//! | file | job |
+//! |---|---|
+//! | `participants` | brings the shards of a statement into the transaction |
+//! | `snapshot`, `clock`, `settings` | give all participants the same snapshot, `now()` and settings |
+//! | `savepoints` | keeps the savepoints, and rolls back to one |
+//! | `end` | commits or rolls back |
+//! | `cursors`, `listen` | cursors and LISTEN, which can outlast a transaction |
+//! | `tenant` | the shard that `SET LOCAL quartet.key` has chosen |
+//! | `timers` | the timeout for an idle transaction, and the check for a client that has gone |
+//! | `status` | what other parts can ask about the transaction |
 
 mod clock;
 pub(super) mod cursors;
 mod end;
 mod listen;
 pub(super) mod participants;
+mod savepoints;
 mod settings;
+mod snapshot;
 mod status;
 mod tenant;
 pub(super) mod timers;
@@ -48,10 +65,11 @@ pub(super) struct Transaction {
     pub(super) connections: Connections,
     pub(super) cursors: Cursors,
     pub(super) listening: Listening,
-    /// The reach of the current statement.
+    /// For the metrics: which instances the current statement has used.
     pub(super) reach: Reach,
-    /// Those that the session has begun with.
+    /// The timers that the session has begun with.
     pub(super) timers_of_login: Timers,
+    /// `None` between transactions.
     open: Option<Open>,
     last_begin: Option<participants::KnownBegin>,
     /// The number of the session's last savepoint.
@@ -93,10 +111,11 @@ struct Open {
     kept: Vec<Arc<str>>,
     /// The catalog with uncommitted definitions.
     catalog: Option<Arc<Catalog>>,
-    /// `None` while those of the session apply.
+    /// `None` while the session's timers apply.
     timers: Option<Timers>,
 }
 
+/// A statement that a shard must run when it joins later.
 struct Repeated {
     sql: String,
     savepoint: Option<Savepoint>,
@@ -116,15 +135,8 @@ impl Open {
     }
 
     fn connections(&self, which: impl Fn(&Participant) -> bool) -> Vec<Connection> {
-        self.participants.iter().filter(|it| which(it)).map(|participant| participant.connection).collect()
-    }
-
-    fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
-        let at =
-            self.steps.iter().rposition(|step| step.savepoint.as_ref().is_some_and(|it| it.name == name));
-        at.ok_or_else(|| {
-            SqlError::new(SqlState::S_E_INVALID_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
-        })
+        let chosen = self.participants.iter().filter(|participant| which(participant));
+        chosen.map(|participant| participant.connection).collect()
     }
 }
 
@@ -146,12 +158,10 @@ impl Transaction {
 
     pub(super) async fn discard_all(&mut self, client: &mut Client) -> Result<(), QueryError> {
         if self.open.is_some() {
-            return Err(SqlError::new(
-                SqlState::ACTIVE_SQL_TRANSACTION,
-                "DISCARD ALL cannot run inside a transaction block",
-            )
-            .into());
+            let why = "DISCARD ALL cannot run inside a transaction block";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, why).into());
         }
+
         self.connections.discard_state(client).await?;
         (self.cursors, self.listening) = Default::default();
         Ok(())
@@ -190,18 +200,19 @@ impl Transaction {
         });
     }
 
+    /// Runs BEGIN, COMMIT, ROLLBACK or a command for savepoints. Returns the command tag.
     pub(super) async fn step(
         &mut self,
         client: &mut Client,
         step: &Step,
         statement: &Statement,
     ) -> Result<String, QueryError> {
-        let in_block = self.open.as_ref().is_some_and(|it| it.kind == Kind::Block);
+        let in_block = self.open.as_ref().is_some_and(|open| open.kind == Kind::Block);
         let tag = match step {
             Step::Begin => {
                 if in_block {
-                    client
-                        .warn(SqlState::ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
+                    let why = "there is already a transaction in progress";
+                    client.warn(SqlState::ACTIVE_SQL_TRANSACTION, why);
                 }
                 self.begin_block(&statement.text).await?;
                 if statement.is_start_transaction() { "START TRANSACTION" } else { "BEGIN" }
@@ -211,7 +222,8 @@ impl Transaction {
                 if !in_block {
                     client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
-                let commits = *step == Step::Commit && self.open.as_ref().is_none_or(|it| !it.failed);
+
+                let commits = *step == Step::Commit && self.open.as_ref().is_none_or(|open| !open.failed);
                 if commits {
                     Box::pin(self.commit(client)).await?;
                 } else {
@@ -222,30 +234,17 @@ impl Transaction {
             }
             Step::Prepare => self.refuse_to_prepare(client).await?,
             Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
-                return Err(SqlError::new(
-                    SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                    "savepoints can only be used in transaction blocks",
-                )
-                .into());
+                let why = "savepoints can only be used in transaction blocks";
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
             }
             Step::Savepoint(name) => {
                 self.on_participants(&statement.text, None).await?;
-                self.counter += 1;
-                if let Some(transaction) = &mut self.open {
-                    let savepoint = Some(Savepoint {
-                        name: name.clone(),
-                        number: self.counter,
-                        catalog: transaction.catalog.clone(),
-                        timers: transaction.timers,
-                    });
-                    transaction.steps.push(Repeated { sql: statement.text.clone(), savepoint });
-                }
+                self.add_savepoint(name, &statement.text);
                 "SAVEPOINT"
             }
             Step::Release(name) => {
                 let Some(transaction) = &mut self.open else { return Ok(String::new()) };
-                let later = transaction.steps.split_off(transaction.savepoint(name)?);
-                transaction.steps.extend(later.into_iter().filter(|step| step.savepoint.is_none()));
+                transaction.release(name)?;
                 self.on_participants(&statement.text, None).await?;
                 "RELEASE"
             }
@@ -255,10 +254,12 @@ impl Transaction {
                 "ROLLBACK"
             }
         };
+
         // After AND CHAIN, an error would hide that the last transaction has ended. The first statement reports it.
-        self.start_only_clock()
-            .await
-            .or_else(|error| if *step == Step::Begin { Err(error) } else { Ok(()) })?;
+        let started = self.start_only_clock().await;
+        if *step == Step::Begin {
+            started?;
+        }
         Ok(tag.to_owned())
     }
 
@@ -266,39 +267,41 @@ impl Transaction {
     async fn refuse_to_prepare(&mut self, client: &mut Client) -> Result<&'static str, SqlError> {
         let has_failed = self.check_usable().is_err();
         self.roll_back(client).await;
+        if has_failed {
+            return Ok("ROLLBACK");
+        }
+
         let why = "PREPARE TRANSACTION is not supported by ShardedDatabase";
-        has_failed.then_some("ROLLBACK").ok_or_else(|| {
-            SqlError::unsupported(why, "The transaction was rolled back. COMMIT is atomic over all shards.")
-        })
+        Err(SqlError::unsupported(why, "The transaction was rolled back. COMMIT is atomic over all shards."))
     }
 
     /// The BEGIN of a transaction with the options of the open one.
     async fn next_in_chain(&mut self) -> Result<String, QueryError> {
-        let Some(open) = self.open.as_ref().filter(|it| it.kind == Kind::Block) else {
-            return Err(SqlError::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                "AND CHAIN can only be used in transaction blocks",
-            )
-            .into());
+        let Some(open) = self.open.as_ref().filter(|open| open.kind == Kind::Block) else {
+            let why = "AND CHAIN can only be used in transaction blocks";
+            return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
         };
-        let (begin, Some(first)) = (open.begin.clone(), self.first_participant()) else {
-            return Ok(open.begin.clone());
-        };
+        let begin = open.begin.clone();
+        let Some(first) = self.first_participant() else { return Ok(begin) };
+
         let sql = "SHOW transaction_isolation; SHOW transaction_read_only; SHOW transaction_deferrable";
         let [isolation, read_only, deferrable] = &self.connections.get(first)?.query(sql).await?.concat()[..]
         else {
             return Ok(begin);
         };
-        let (access, not) =
-            (if read_only == "on" { "ONLY" } else { "WRITE" }, if deferrable == "on" { "" } else { "NOT " });
+
+        let access = if read_only == "on" { "ONLY" } else { "WRITE" };
+        let not = if deferrable == "on" { "" } else { "NOT " };
         Ok(format!("BEGIN ISOLATION LEVEL {isolation}, READ {access}, {not}DEFERRABLE"))
     }
 
+    /// For AND CHAIN: starts the next transaction with this BEGIN, if there is one.
     fn chain(&mut self, begin: Option<String>) {
         let Some(begin) = begin else { return };
         self.begin(Kind::Block);
         if let Some(open) = &mut self.open {
-            (open.begin, open.is_chained) = (begin, true);
+            open.begin = begin;
+            open.is_chained = true;
         }
     }
 
@@ -306,14 +309,16 @@ impl Transaction {
         let is_new = self
             .open
             .as_ref()
-            .is_none_or(|it| it.kind != Kind::Block && it.participants.is_empty() && !it.has_queried);
+            .is_none_or(|open| open.kind != Kind::Block && open.participants.is_empty() && !open.has_queried);
         self.begin(Kind::Block);
+
         if !is_new {
             // PostgreSQL applies its options to the open transaction.
             let first = self.for_options().await?;
             self.connections.get(first)?.query(sql).await?;
             self.repeat(sql, first).await?;
         }
+
         if let Some(transaction) = &mut self.open {
             transaction.kind = Kind::Block;
             if is_new {
@@ -323,45 +328,26 @@ impl Transaction {
         Ok(())
     }
 
-    async fn roll_back_to(&mut self, client: &mut Client, name: &str) -> Result<(), QueryError> {
-        let Some(transaction) = &mut self.open else { return Ok(()) };
-        let at = transaction.savepoint(name)?;
-        transaction.steps.truncate(at + 1);
-        let savepoint = transaction.steps[at].savepoint.as_ref();
-        let number = savepoint.map_or(0, |it| it.number);
-        transaction.catalog = savepoint.and_then(|it| it.catalog.clone());
-        transaction.timers = savepoint.and_then(|it| it.timers);
-        transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
-        let first = transaction.participants.first().map(|participant| participant.connection);
-        self.connections.settings.note_change();
-        self.cursors.roll_back_to(number);
-        self.listening.roll_back_to(number);
-        let name = postgres_protocol::escape::escape_identifier(name);
-        self.on_participants(&format!("ROLLBACK TO {name}"), None).await?;
-        if let Some(first) = first {
-            client.report(&self.connections.get(first)?.parameters);
-        }
-        Ok(())
-    }
-
     /// After an error. As PostgreSQL does, it undoes the work since the last savepoint at once, to release its locks.
     pub(super) async fn abort(&mut self, client: &mut Client) {
-        // A procedure may have committed it.
+        // A procedure may have committed its DDL before the error.
         if self.take_defined() {
             self.context.router.catalogs.announce_change(&self.context.database).await;
         }
-        let Some(transaction) = self.open.as_ref().filter(|it| !it.failed) else { return };
+
+        let Some(transaction) = self.open.as_ref().filter(|open| !open.failed) else { return };
         let is_block = transaction.kind == Kind::Block;
         let chained = transaction.is_chained.then(|| transaction.begin.clone());
-        let last =
+        let last_savepoint =
             transaction.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.name.clone()));
-        if let Some(name) = last {
+        if let Some(name) = last_savepoint {
             // The client's own ROLLBACK TO reports a lost shard.
             self.roll_back_to(client, &name).await.ok();
         } else {
             self.roll_back(client).await;
             self.chain(chained);
         }
+
         if is_block {
             self.begin(Kind::Block);
             self.open.iter_mut().for_each(|transaction| transaction.failed = true);

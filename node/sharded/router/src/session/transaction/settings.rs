@@ -30,11 +30,13 @@ impl Transaction {
             }
             Some(_) => self.any_participant().await?,
         };
+
         let instance = self.connections.get(connection)?;
         instance.notices.clear();
         let tag = instance.command(&statement.text).await;
         client.forward(&instance.notices);
         let tag = tag?;
+
         if let Err(error) = check_parameters(&instance.parameters) {
             if self.open.is_none() {
                 instance.query("SET client_encoding = 'UTF8'; SET standard_conforming_strings = on").await?;
@@ -42,16 +44,18 @@ impl Transaction {
             return Err(error.into());
         }
         client.report(&instance.parameters);
-        let deferred = self.open.as_ref().and_then(|it| it.changes.connections.last().copied());
+
+        let deferred = self.open.as_ref().and_then(|open| open.changes.connections.last().copied());
         let mut own = Changes::default();
-        self.open.as_mut().map_or(&mut own, |it| &mut it.changes).add(connection, name.cloned());
+        self.open.as_mut().map_or(&mut own, |open| &mut open.changes).add(connection, name.cloned());
+
         if self.open.is_some() {
             self.repeat(&statement.text, connection).await?;
             if name.map_or_else(|| resets_all(statement), |name| Timers::has_setting(name)) {
                 let timers = Timers::read(self.connections.get(connection)?).await?;
                 self.set_timers(timers).await?;
             }
-            // It may have fired deferred triggers.
+            // SET CONSTRAINTS may have fired deferred triggers.
             if let Some(deferred) =
                 deferred.filter(|_| matches!(statement.node, NodeEnum::ConstraintsSetStmt(_)))
             {
@@ -85,6 +89,7 @@ impl Transaction {
                 }
             }
         }
+
         self.note_relations(connections, statement);
         self.note_effects(connections, statement, bind, catalog, effects);
     }
@@ -102,11 +107,13 @@ impl Transaction {
             transaction.changes.locks = true;
             self.connections.settings.holds_locks = true;
         }
+
         if !effects.has_any(Effects::SETTING | Effects::DYNAMIC) {
             return;
         }
         self.connections.settings.note_change();
         transaction.changes.effects |= effects;
+
         let parameters = (1..).zip(&bind.values).filter_map(|(number, value)| {
             let text = std::str::from_utf8(value.as_ref()?).ok()?;
             (is_custom_setting(text) || statement.scan.setting_parameters.contains(&number))
@@ -120,6 +127,7 @@ impl Transaction {
                 [&statement.text[..]].into_iter().chain(values).flat_map(custom_settings).take(NAMES_MAX),
             );
         }
+
         for connection in connections {
             transaction.changes.add(*connection, names.clone());
         }
@@ -142,7 +150,7 @@ impl Transaction {
         }
     }
 
-    /// After such a statement: gives the transaction's other shards the settings of this one.
+    /// After code that may have changed settings: gives the transaction's other shards the settings of this one.
     pub(in crate::session) async fn share_settings(
         &mut self,
         client: &mut Client,
@@ -160,7 +168,7 @@ impl Transaction {
         self.share_settings(client, connection).await?;
 
         // That does nothing for a transaction that ends with its statement.
-        let Some(transaction) = self.open.as_ref().filter(|it| it.is_single_statement()) else {
+        let Some(transaction) = self.open.as_ref().filter(|open| open.is_single_statement()) else {
             return Ok(());
         };
         let (instance, settings) = self.connections.with_settings(connection)?;
@@ -177,7 +185,9 @@ impl Transaction {
     ) -> Result<(), QueryError> {
         let Some(transaction) = &self.open else { return Ok(()) };
         let mut changed = Values::new();
-        for connection in connections.iter().filter(|it| transaction.changes.connections.contains(it)) {
+        for connection in
+            connections.iter().filter(|connection| transaction.changes.connections.contains(connection))
+        {
             let (instance, settings) = self.connections.with_settings(*connection)?;
             check_parameters(&instance.parameters)?;
             if !transaction.is_single_statement() {
@@ -185,8 +195,10 @@ impl Transaction {
                 changed.extend(values.into_iter().filter(|(name, value)| before.get(name) != Some(value)));
             }
         }
+
         let Some(first) = connections.first().filter(|_| !changed.is_empty()) else { return Ok(()) };
-        let (sql, instance) = (set_sql(&changed, true), self.connections.get(*first)?);
+        let sql = set_sql(&changed, true);
+        let instance = self.connections.get(*first)?;
         if connections.len() > 1 {
             instance.query(&sql).await?;
         }
@@ -204,7 +216,7 @@ impl Transaction {
         client: &mut Client,
         connection: Connection,
     ) -> Result<(), QueryError> {
-        if self.open.as_ref().is_some_and(|it| it.changes.effects.changes_session()) {
+        if self.open.as_ref().is_some_and(|open| open.changes.effects.changes_session()) {
             self.connections.settings.note_change();
             self.share_settings(client, connection).await?;
         }

@@ -33,9 +33,9 @@ impl Transaction {
         ))
     }
 
-    /// PostgreSQL does not count these as transaction blocks, although they are on the shards.
+    /// PostgreSQL does not count a pipeline as a transaction block, although it is one on the shards.
     pub(in crate::session) fn is_pipeline(&self) -> bool {
-        self.open.as_ref().is_some_and(|it| it.kind == Kind::Pipeline)
+        self.open.as_ref().is_some_and(|open| open.kind == Kind::Pipeline)
     }
 
     pub(in crate::session) fn is_single_statement(&self) -> bool {
@@ -43,7 +43,7 @@ impl Transaction {
     }
 
     pub(in crate::session) fn has_snapshot(&self) -> bool {
-        self.open.as_ref().is_some_and(|it| it.has_snapshot)
+        self.open.as_ref().is_some_and(|open| open.has_snapshot)
     }
 
     pub(in crate::session) fn first_participant(&self) -> Option<Connection> {
@@ -51,7 +51,10 @@ impl Transaction {
     }
 
     pub(in crate::session) fn uses_replica(&self) -> bool {
-        self.open.iter().flat_map(|it| &it.participants).any(|it| it.connection.role == Role::Replica)
+        self.open
+            .iter()
+            .flat_map(|open| &open.participants)
+            .any(|participant| participant.connection.role == Role::Replica)
     }
 
     /// A rollback to a savepoint with this number or a lower one ends what is opened now.
@@ -59,7 +62,7 @@ impl Transaction {
         self.counter
     }
 
-    /// Its number.
+    /// The number of the last savepoint that still exists.
     pub(in crate::session) fn innermost_savepoint(&self) -> Option<u64> {
         self.open.as_ref()?.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.number))
     }

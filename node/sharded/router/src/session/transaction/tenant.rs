@@ -26,6 +26,7 @@ impl Transaction {
             Some((shard, known)) if known == epoch => return Ok(shard),
             _ => {}
         }
+
         // SHOW fails for a setting that was never set, and SELECT takes the snapshot.
         let connection = self.any_participant().await?;
         self.enter_for_more(&[connection.shard], false).await?;
@@ -33,6 +34,7 @@ impl Transaction {
             KEY_SETTINGS.map(|name| format!("pg_catalog.current_setting('{name}', true)")).join(", ");
         let values = self.connections.get(connection)?.query(&format!("SELECT {values}")).await?.concat();
         let [key, table] = &values[..] else { return Ok(None) };
+
         let shard = shard_of_key(schema, key, table)?;
         if self.open.as_mut().and_then(|open| open.tenant.replace((shard, epoch))).is_some() {
             self.on_participants("SET LOCAL quartet.confined = ''", None).await?;
