@@ -78,6 +78,8 @@ spec:
                     x-kubernetes-validations:
                     - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
                       rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
+                    - message: 'M is ambiguous: write 30d for a month, or m for minutes'
+                      rule: '!self.matches(''M($|[^sS])'')'
                   s3:
                     description: A place in an S3 bucket.
                     properties:

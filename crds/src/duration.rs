@@ -23,6 +23,15 @@ pub(crate) fn with_days(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "string", "minLength": 2, "maxLength": 24, "pattern": DAYS_PATTERN})
 }
 
+/// The same for a period after which data is deleted. People write `1M` for a month, and it would be a minute.
+pub(crate) fn retention(generator: &mut SchemaGenerator) -> Schema {
+    let rule = Rule::new("!self.matches('M($|[^sS])')")
+        .message("M is ambiguous: write 30d for a month, or m for minutes");
+    let mut schema = with_days(generator);
+    schema.insert("x-kubernetes-validations".to_owned(), serde_json::json!([rule]));
+    schema
+}
+
 /// Rule of a field that also accepts days. The rules' function `duration` cannot read them.
 pub(crate) fn at_least_2s(field: &str) -> Rule {
     let rule = "self.matches('[dD]') ? self.matches('[1-9][0-9.]* ?[dD]') : duration(self) >= duration('2s')";

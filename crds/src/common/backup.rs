@@ -28,7 +28,7 @@ pub struct Backup {
     pub keep: i32,
     /// Besides `keep`, keeps all that a restore to any time within this period needs, such as `30d` or `720h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "duration::with_days")]
+    #[schemars(schema_with = "duration::retention")]
     pub keep_for: Option<Duration>,
     /// GaleraCluster: how new backups are compressed. Default: `none`.
     #[serde(

@@ -129,3 +129,16 @@ fn the_use_of_a_volume_ignores_small_changes() {
     assert_eq!([520, 480, 470, 0].map(|free| used(free, 1000)), [50, 50, 53, 100].map(Some));
     assert_eq!(used(0, 0), None);
 }
+
+#[test]
+fn a_month_of_backups_is_not_taken_for_a_minute() {
+    let keep_for = |period: &str| json!({"backup": {"s3": {"bucket": "backups"}, "keepFor": period}});
+    for kind in KINDS {
+        for period in ["30D", "720H", "10m", "500MS"] {
+            kind.accepts(&keep_for(period));
+        }
+        for period in ["1M", "6 M", "1M 12h"] {
+            kind.refuses(&keep_for(period), "write 30d for a month");
+        }
+    }
+}

@@ -33,6 +33,7 @@ fn common() -> Cases {
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
             (json!({"storage": {"size": "big"}}), "must be a size like"),
             (backup("keepFor", "a month"), "must be a duration in s, m, h and d"),
+            (backup("keepFor", "1M"), "write 30d for a month"),
             (backup("compression", "gzip"), "one of none, zstd"),
             (s3("addressing", "dns"), "one of path, virtualHost"),
             (s3("serverSideEncryption", "true"), "one of AES256, aws:kms"),
