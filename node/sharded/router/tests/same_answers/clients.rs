@@ -140,6 +140,23 @@ fn only_the_time_of_the_client_counts_as_idle() {
 }
 
 #[test]
+fn an_idle_session_ends_but_not_one_that_is_busy_on_another_shard() {
+    test(async |cluster| {
+        run(&cluster.other_client().await, "INSERT INTO data VALUES (1), (9)").await;
+
+        let ways = [("-c idle_session_timeout=1000", "SELECT"), ("", "SET idle_session_timeout = '1s'")];
+        let sessions = ways.map(async |(options, first)| {
+            let (client, connection) = connect(cluster.ports[0], "app", options).await;
+            run(&client, first).await;
+            run(&client, "SELECT id FROM data WHERE id = 9 AND pg_sleep(1.5) IS NULL").await;
+            assert_eq!(ids(&client).await, [1, 9], "{first}");
+            assert_eq!(code(&connection.await.unwrap().unwrap_err()), "57P05", "{first}");
+        });
+        futures::future::join_all(sessions).await;
+    });
+}
+
+#[test]
 fn a_client_that_dies_during_a_statement_loses_its_locks_if_it_is_checked() {
     test(async |cluster| {
         let other = cluster.other_client().await;

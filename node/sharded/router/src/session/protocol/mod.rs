@@ -71,7 +71,7 @@ struct Session {
     knows_types: bool,
     /// The client has run DDL after which extensions of the spec may be missing.
     may_lack_extensions: bool,
-    /// When `idle_in_transaction_session_timeout` ends the session, unless a message arrives.
+    /// When a timeout for idle sessions ends the session, unless a message arrives.
     idle_until: Option<Instant>,
 }
 
@@ -119,12 +119,16 @@ pub(crate) async fn stopped(stops: &mut watch::Receiver<u32>) {
     let _ = stops.wait_for(|stops| *stops > 0).await;
 }
 
-async fn idle_timeout(until: Option<Instant>) -> SqlError {
+async fn idle_timeout(until: Option<Instant>, is_in_transaction: bool) -> SqlError {
     let Some(until) = until else { return std::future::pending().await };
     tokio::time::sleep_until(until.into()).await;
 
-    let why = "terminating connection due to idle-in-transaction timeout";
-    SqlError::fatal(SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, why)
+    if is_in_transaction {
+        let why = "terminating connection due to idle-in-transaction timeout";
+        SqlError::fatal(SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, why)
+    } else {
+        SqlError::fatal(SqlState::IDLE_SESSION_TIMEOUT, "terminating connection due to idle-session timeout")
+    }
 }
 
 impl Session {
@@ -246,7 +250,7 @@ impl Session {
                 return Ok(Event::OtherWork);
             }
             received = self.client.receive() => received,
-            error = idle_timeout(self.idle_until) => return Ok(Event::Fatal(error)),
+            error = idle_timeout(self.idle_until, !is_idle) => return Ok(Event::Fatal(error)),
         };
 
         match received {
@@ -311,9 +315,9 @@ impl Session {
         Backend::ReadyForQuery.write_with(&mut self.client.out, |out| out.put_u8(status.into()));
         self.client.flush().await?;
 
-        if self.transaction.is_open() {
-            self.idle_until = self.transaction.timers().idle.map(|timeout| Instant::now() + timeout);
-        }
+        let timers = self.transaction.timers();
+        let timeout = if self.transaction.is_open() { timers.idle } else { timers.idle_session };
+        self.idle_until = timeout.map(|timeout| Instant::now() + timeout);
         Ok(())
     }
 }

@@ -12,38 +12,44 @@ use crate::instance::{Instance, QueryError};
 use crate::pool::SettingValues as Values;
 
 const IDLE: &str = "idle_in_transaction_session_timeout";
+const IDLE_SESSION: &str = "idle_session_timeout";
 const CLIENT_CHECK: &str = "client_connection_check_interval";
+const SETTINGS: [&str; 3] = [IDLE, IDLE_SESSION, CLIENT_CHECK];
 const UNITS_MS: [(&str, u64); 5] =
     [("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// `None` if it is turned off.
 #[derive(Clone, Copy, Default)]
 pub(in crate::session) struct Timers {
+    /// Inside of a transaction.
     pub(in crate::session) idle: Option<Duration>,
+    /// Outside of one.
+    pub(in crate::session) idle_session: Option<Duration>,
     pub(in crate::session) client_check: Option<Duration>,
 }
 
 impl Timers {
     pub(super) fn has_setting(name: &str) -> bool {
-        [IDLE, CLIENT_CHECK].contains(&name)
+        SETTINGS.contains(&name)
     }
 
     /// It takes no snapshot.
     pub(in crate::session) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
-        let values = instance.query(&format!("SHOW {IDLE}; SHOW {CLIENT_CHECK}")).await?.concat();
-        let shown = [IDLE, CLIENT_CHECK].map(str::to_owned).into_iter().zip(values);
+        let values = instance.query(&SETTINGS.map(|name| format!("SHOW {name}")).join("; ")).await?.concat();
+        let shown = SETTINGS.map(str::to_owned).into_iter().zip(values);
         Ok(Self::default().with(&shown.collect()))
     }
 
     pub(super) fn with(self, changed: &Values) -> Self {
         let idle = changed.get(IDLE).map_or(self.idle, |value| duration(value));
+        let idle_session = changed.get(IDLE_SESSION).map_or(self.idle_session, |value| duration(value));
         let client_check = match changed.get(CLIENT_CHECK) {
             None => self.client_check,
             // As on one server, a statement outlives its client unless the user has asked for the check.
             Some(value) if value == ROUTER_CHECK_INTERVAL => None,
             Some(value) => duration(value),
         };
-        Self { idle, client_check }
+        Self { idle, idle_session, client_check }
     }
 }
 
