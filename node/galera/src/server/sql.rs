@@ -48,7 +48,8 @@ const SESSION: &str = "SET SESSION wsrep_sync_wait = 0, slow_query_log = OFF, sq
 /// Turns off the general log of a session that sends the hash of a password. MariaDB accepts a hash only in a statement's text.
 pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON";
 /// Precedes such a statement. The other members repeat it without the session, and no setting keeps it out of their slow logs.
-pub(crate) const UNLOGGED_EVERYWHERE: &str = "SET STATEMENT slow_query_log = OFF FOR";
+/// Debezium reads only a number here, not `OFF`.
+pub(crate) const UNLOGGED_EVERYWHERE: &str = "SET STATEMENT slow_query_log = 0 FOR";
 /// Timeout of steps that are better left out than done late.
 pub const QUICK: Duration = Duration::from_millis(800);
 /// Timeout of logins, and of statements that the server answers from memory. Only an overloaded server is that late, and
