@@ -71,7 +71,8 @@ fn observation(mut pods: Vec<String>) -> Observation {
         pods.push(format!("{more} more"));
     }
     let message = format!(
-        "Not on the StorageClass of the spec yet: {}. Run `kubectl quartet replace-volume POD` for each.",
+        "Not on the StorageClass of the spec yet: {}. Run `kubectl quartet replace-volume POD` for each. If \
+         the data has only one copy, add one first.",
         list(pods)
     );
     Observation::new(Type::OldStorageClass, true, Reason::VolumesNotReplaced, message)

@@ -72,7 +72,7 @@ pub(super) fn is_new(snapshots: &[Arc<Snapshot>]) -> Result<bool, SqlError> {
 
 pub(super) fn not_ready() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database is being created")
-        .hint("Try again. If its initSql has failed, the status of the ShardedDatabase says why.")
+        .hint("Try again. If its initSql or one of its extensions has failed, the status of the ShardedDatabase says why.")
 }
 
 /// initSql has run on every shard. Keeps the rows that it made on shard 0, and moves them to where they belong.
