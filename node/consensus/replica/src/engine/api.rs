@@ -116,7 +116,7 @@ pub enum Event {
         timeout: Duration,
         request: Request,
     },
-    /// The client stopped waiting. No answer is needed.
+    /// The client stopped waiting. No answer is needed. Its command may still be applied.
     Cancel {
         id: RequestId,
     },

@@ -6,8 +6,10 @@ use quartet_raft::MemberId;
 
 use crate::wire::Key;
 
-/// Identifies a request of a member. Each slot has one pending request at a time, and its sequence number increases
-/// with each request. `boots`: the run of the member that accepted the request.
+/// Identifies one request in all of its attempts. `member` accepted it from the client, in its run number `boots`.
+///
+/// A *slot* is a number that the member gives to one pending command at a time. A higher `sequence` in the same slot shows
+/// that the member no longer needs the slot's previous answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) member: MemberId,
@@ -19,6 +21,7 @@ pub(super) struct Session {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Envelope {
     pub(super) session: Session,
+    /// The client's idempotency key. A client's retry gets a new session, so only the key shows that it is a retry.
     pub(super) key: Option<Key>,
     pub(super) command: Bytes,
 }

@@ -32,7 +32,10 @@ use crate::state_machine::{CorruptSnapshot, StateMachine};
 use crate::store::{OpenedGroup, Record};
 use crate::wire::{Failure, PeerMessage};
 
-/// The origin of a request.
+/// Where a reply goes: to a pending request of this member, or to another member.
+///
+/// A peer's `id` is the ID of its forward, except with the outcome of an applied command. The log does not contain the
+/// forward's ID, so that outcome carries the session's sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Requester {
     Here { sequence: u64 },
@@ -41,8 +44,10 @@ pub(super) enum Requester {
 
 /// A command that has not been proposed yet.
 pub(super) struct PendingCommand {
+    /// Used only for a refusal. The outcome of an applied command is addressed by its session.
     pub(super) requester: Requester,
     pub(super) session: Session,
+    /// The encoded envelope.
     pub(super) entry: Bytes,
 }
 

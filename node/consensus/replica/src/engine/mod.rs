@@ -5,23 +5,26 @@
 //! what the [`Output`] says: it writes a *batch* of records to the disk, sends messages, and answers clients. In between,
 //! the groups collect their effects in the *outbox*.
 //!
+//! Each *group* has its own log, leader and state machine. A *run* is the time from one start of a member to the next.
+//! A *command* is a write to a state machine. A [`MemberCommand`] is something else: it administers the member or cluster.
+//!
 //! # The path of a write
 //!
-//! 1. [`Event::Request`] brings a client's command to any member. `requests.rs` keeps it until it is answered, in an
-//!    *envelope* with a *session* that identifies the request (`envelope.rs`).
+//! 1. [`Event::Request`] brings a client's command to any member, and names its group. `requests.rs` keeps it until it is
+//!    answered, in an *envelope* with a *session* (`envelope.rs`). A session identifies one request, not a client.
 //! 2. `routing.rs` forwards the envelope to the leader of its group, unless this member is the leader. Without an answer,
-//!    it is sent again.
-//! 3. The leader checks that there is room, and queues the command (`room.rs`).
+//!    or when the leader changes, it is sent again. Each of these *attempts* has the same session.
+//! 3. The leader checks that the state has room to grow, on disk and in memory, and queues the command (`room.rs`).
 //! 4. `take_output` proposes the queued commands of each group to Raft (`group/propose.rs`). `group.rs` turns Raft's
 //!    effects into records for the batch and messages for the followers.
 //! 5. Each follower gets the entries in an [`Event::Message`], and writes them. Its acknowledgment is held back until
-//!    [`Event::Synced`] says that the batch is on disk. The leader counts its own copy only after the same event.
+//!    [`Event::Synced`] says that the batch is on disk. The leader counts its own copy only after its own `Synced`.
 //! 6. When a majority has the entry, every member applies it to its state machine (`group/apply.rs`). `once.rs` recognizes
-//!    a command that is in the log twice.
+//!    a member's repeated attempt by its session, and a client's own retry by its optional *idempotency key*.
 //! 7. The state machine *settles* the command: it gives the answer, at once or, for example for a lock, with a later entry.
-//!    The command's log index is its *ticket* until then.
-//! 8. `routing.rs` delivers the answer. The client's member takes it from its own state machine or from the leader's reply,
-//!    whichever comes first.
+//!    Until then the command is a *wait*, and its log index is its *ticket*.
+//! 8. `routing.rs` delivers the answer to the member that the session names, so a new leader can answer too. That member
+//!    takes it from its own state machine or from the leader's reply, whichever comes first, for [`Output::answers`].
 //!
 //! A query takes the same way to the leader, but is not logged. The leader answers when Raft has confirmed its leadership.
 //!

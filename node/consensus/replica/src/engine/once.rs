@@ -207,6 +207,8 @@ impl Once {
     }
 
     /// Stores the answer to a ticket at `at`. Returns the sessions that wait for it.
+    ///
+    /// An answer that is not `decided` frees the idempotency key, so that the client's retry is applied as a new command.
     pub(super) fn settle(
         &mut self,
         at: At,
@@ -239,7 +241,7 @@ impl Once {
         waiting.sessions
     }
 
-    /// Any command shows that its member is still running.
+    /// Extends the member's whole run, not only this session: any command shows that the member is still running.
     pub(super) fn extend_session(&mut self, session: &Session, expires: LogTime) {
         if let Some(run) = self.run_mut(session) {
             run.expires = Some(expires);

@@ -31,7 +31,7 @@ pub(super) struct Outbox {
     pub(super) stood: Vec<GroupId>,
     /// Commands that are now in this member's log, or are held back for a later proposal.
     pub(super) proposed: Vec<Session>,
-    /// Results of applied commands.
+    /// Outcomes of applied commands, whichever member accepted them. `routing.rs` picks those that this member delivers.
     pub(super) settled: Vec<(GroupId, Session, Outcome)>,
     /// Answers that are ready for their requesters, and refusals of requests that were not executed.
     pub(super) replies: Vec<(Requester, Outcome)>,

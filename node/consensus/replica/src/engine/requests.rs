@@ -1,7 +1,10 @@
 //! Requests of this member's clients. Each is sent to the leader of its group and repeated until it is answered.
 //!
 //! Repeating a command is safe (see [`super::once`]), so lost messages and changes of leader only cost time. A request
-//! fails only at its deadline or if its group has no leader for a while.
+//! is given up at its deadline, if its group has no leader for a while, or after some refusals ([`Requests::refused`]).
+//!
+//! A *refusal* says that one attempt was not executed. It says nothing about the other attempts. A command is *in doubt*
+//! if any attempt may be in a log. If it is given up then, it fails with `Unknown` instead of `Unavailable`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,13 +31,13 @@ pub(super) struct Requests {
     boots: u64,
     next_sequence: u64,
     pending: BTreeMap<u64, Pending>,
-    /// The request of each unanswered forward.
+    /// The request's sequence number for the ID of each unanswered forward. Both come from `next_sequence`, so they differ.
     forwards: BTreeMap<u64, u64>,
     by_id: BTreeMap<RequestId, u64>,
     by_group: BTreeSet<(GroupId, u64)>,
     /// When each request must be checked next.
     timers: BTreeSet<(Duration, u64)>,
-    /// Each pending command has a slot for its session. A free slot is used again.
+    /// Each pending command has a slot for its session. Slots are used again, because the groups store an answer per slot.
     free_slots: BTreeSet<u32>,
     /// The number of slots, free or not.
     slots: u32,
@@ -52,9 +55,10 @@ struct Pending {
     sent_to: Option<MemberId>,
     /// Unanswered forwards. Each of them may have added the command to a log.
     forwards: Vec<u64>,
-    /// The command is, or was, in this member's own log.
+    /// The command is, or was, in this member's own log, or is held back for a later proposal.
     logged: bool,
-    /// The term in which this member proposed the command as the leader. It is not proposed again in the same term.
+    /// The term in which this member proposed the command as the leader. It is proposed again in the same term only after
+    /// a refusal, or to show that its client is still waiting.
     proposed_in: Option<Term>,
 }
 
@@ -203,7 +207,7 @@ impl Requests {
                 };
 
                 // Each forward has its own ID, so that a refusal shows which forward is in no log. This holds because a
-                // frame is sent only once.
+                // forward is sent only once: a retry is a new forward.
                 let id = self.next_sequence;
                 self.next_sequence += 1;
                 pending.forwards.push(id);
@@ -216,13 +220,14 @@ impl Requests {
         }
     }
 
-    /// This command is now in this member's own log.
+    /// The command is now in this member's own log, or is held back for a later proposal.
     pub(super) fn proposed(&mut self, session: Session) {
         if let Some(pending) = self.pending.get_mut(&session.sequence) {
             pending.logged = true;
         }
     }
 
+    /// Whether the session is from this run of this member. The clients of earlier runs are gone.
     pub(super) fn is_own(&self, session: Session) -> bool {
         session.member == self.member && session.boots == self.boots
     }

@@ -17,6 +17,8 @@ impl<S: StateMachine> Group<S> {
         self.commands.push(command);
     }
 
+    /// Proposes the queued commands. They are held back during the pause for a backup, and until a new leader has
+    /// cancelled the waits of members that may be lost (`orphans.rs`).
     pub(super) fn propose(&mut self, now: Duration, out: &mut Outbox) {
         let is_held_back = self.orphans.takeover.is_some() || now < self.paused_until;
         if is_held_back {
