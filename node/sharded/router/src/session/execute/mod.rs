@@ -93,14 +93,14 @@ use super::transaction::{Kind, Transaction};
 use crate::guard;
 use crate::instance::QueryError;
 
-/// The parts of a session that a statement needs. It exists for one request of the client.
+/// The parts of a session that a statement needs. `protocol` makes a new one for each call.
 pub(super) struct Executor<'a> {
     context: &'a Context,
     client: &'a mut Client,
     transaction: &'a mut Transaction,
     /// Names of the temporary relations that the session may have on shard 0.
     temporary: &'a mut BTreeSet<String>,
-    /// Gets the portals that stay open on the shards.
+    /// The portals that the statement leaves open on the shards, for a result that is read in parts.
     opened: &'a mut Vec<Source>,
     /// While the query of a DECLARE is routed: the text before the query, and the cursor.
     opening: Option<(String, Cursor)>,

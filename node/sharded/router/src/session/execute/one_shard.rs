@@ -121,6 +121,7 @@ impl Executor<'_> {
             return Box::pin(self.open_parts(planned, request, &[connection])).await;
         }
 
+        // Without an open transaction, the shard commits a write by itself, and `transaction/end.rs` does not see it.
         let commits = !plan.reads && !self.transaction.is_open();
         // Code can commit only outside of a transaction block, so the router first ends its own.
         let code_may_commit =

@@ -17,7 +17,7 @@ use crate::session::execute::batch::{Batch, Call};
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
 
-/// They limit the memory for the request, and the time for planning it.
+/// These two limit the memory for a batch, and the time for planning it.
 const CALLS_MAX: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 

@@ -40,6 +40,8 @@ impl Session {
     }
 
     /// Runs a statement and sends its rows. Returns the command tag, which is empty for an empty statement.
+    ///
+    /// SQL's EXECUTE calls this again for the prepared statement, so the metrics are in [`Self::run_statement`].
     pub(super) async fn execute(
         &mut self,
         prepared: &Prepared,

@@ -59,13 +59,13 @@ struct Session {
     /// The prepared statements, by name. The unnamed statement has an empty name.
     statements: HashMap<String, Arc<Prepared>>,
     portals: HashMap<String, Portal>,
-    /// The portals of shards that the current execution has opened.
+    /// The portals that the running statement has left open on the shards. The client's portal then takes them.
     opened: Vec<Source>,
     /// Names of the temporary relations that the session may have on shard 0.
     temporary: BTreeSet<String>,
     /// After an error, messages are skipped until Sync.
     skipping: bool,
-    /// Makes a move wait. The session keeps it until it has returned its connections, or is known to need them.
+    /// A move waits while the session holds this pass: until its connections are returned, or it is known to need them.
     pass: Option<crate::pause::Pass>,
     /// See [`new_shards::reads_types`].
     knows_types: bool,
@@ -87,6 +87,8 @@ enum Event {
 }
 
 /// Serves one client until it disconnects.
+///
+/// `direct` is the shard of a client with direct access. Without a `slot`, the login is refused. It is not the pool's slot.
 pub(crate) async fn serve(
     router: Arc<Shared>,
     stream: TcpStream,
@@ -142,7 +144,7 @@ impl Session {
         )
     }
 
-    /// Returns the client if it has ended the session itself.
+    /// Answers messages until the session ends. Returns the client if it has ended the session itself.
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<Option<Client>> {
         let _client = Counted::new(&self.context.router.metrics.clients);
         let mut stop = std::pin::pin!(stopped(&mut stops));
@@ -207,6 +209,7 @@ impl Session {
     ) -> io::Result<Event> {
         let is_idle = !self.transaction.is_open();
         let clock_due = self.transaction.clock_due();
+        // To give way is to return the connections that the idle session has kept, because another session needs them.
         let can_give_way = is_idle && self.transaction.connections.become_idle();
         self.leave(can_give_way);
 

@@ -19,7 +19,7 @@ pub(super) fn reads_types(statement: &Statement) -> bool {
 }
 
 impl Session {
-    /// Before the session uses a shard. Waits while a move holds the sessions.
+    /// Waits while a move holds the sessions, and follows a move that has ended. Runs before the session answers a message.
     pub(super) async fn enter(&mut self) -> Result<(), SqlError> {
         if self.pass.is_none() {
             self.pass = Some(self.context.router.pause.pass().await);

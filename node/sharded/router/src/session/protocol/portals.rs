@@ -23,7 +23,7 @@ pub(super) struct Portal {
     /// The client has requested a description, which is sent together with the rows.
     pub(super) describe: bool,
     stage: Stage,
-    /// The session's counter when it was bound. A rollback to an earlier savepoint closes it.
+    /// How many savepoints the session had made at Bind. A rollback to one of these closes the portal.
     pub(super) number: u64,
 }
 
@@ -103,7 +103,7 @@ impl Session {
         let action = prepared.statement.as_ref().map(|statement| &statement.action);
         let stands_alone =
             matches!(action, Some(Action::DiscardAll | Action::AllShards(Command::Maintenance)));
-        // A result in parts may be too large, and must then have no effect.
+        // A result in parts may be too large to buffer. Its statement needs a transaction, so that it can then be undone.
         let in_parts = limit > 0 && prepared.statement.as_ref().is_some_and(Statement::returns_result);
         let is_only_execution = group.synced && group.executions <= 1;
         if (!is_only_execution || in_parts) && !stands_alone {

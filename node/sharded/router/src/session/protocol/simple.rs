@@ -22,6 +22,8 @@ impl Session {
 
     async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
         let text = Reader::new(frame.body).text()?;
+
+        // A text that matches one of the catalog's templates already has a plan, so it need not be parsed.
         if let Some(prepared) = self.executor().prepare_by_template(&text).await? {
             let mut bind = Bind::default();
             // Without a backslash, no setting can make PostgreSQL see more than one statement.
@@ -53,6 +55,7 @@ impl Session {
                 },
             )?;
 
+            // The commit can fail, and the client must then get its error instead of the last tag.
             if number == count {
                 self.transaction.end_implicit(&mut self.client).await?;
             }

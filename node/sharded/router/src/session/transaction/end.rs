@@ -10,7 +10,7 @@ use crate::instance::{Instance, QueryError};
 use crate::session::client::Client;
 
 impl Transaction {
-    /// Commits a transaction that was not started with BEGIN.
+    /// At Sync, or the end of a Query or FunctionCall: commits a transaction that the client has not started with BEGIN.
     pub(in crate::session) async fn end_implicit(&mut self, client: &mut Client) -> Result<(), QueryError> {
         match &self.open {
             Some(transaction) if transaction.kind != Kind::Block => Box::pin(self.commit(client)).await,

@@ -53,7 +53,7 @@ pub(super) enum Kind {
     Message,
     /// The statements up to Sync.
     Pipeline,
-    /// One statement that needs several requests.
+    /// One statement that needs several requests to the shards.
     Statement,
     /// One statement that only reads, maybe from replicas.
     Read(Access),
@@ -69,7 +69,7 @@ pub(super) struct Transaction {
     pub(super) reach: Reach,
     /// The timers that the session has begun with.
     pub(super) timers_of_login: Timers,
-    /// `None` between transactions.
+    /// `None` between transactions, and while a shard runs a single statement without BEGIN.
     open: Option<Open>,
     last_begin: Option<participants::KnownBegin>,
     /// The number of the session's last savepoint.

@@ -5,6 +5,8 @@
 //! 1. [`Transaction::join`] gets a connection to each shard that is not a participant yet.
 //! 2. [`Transaction::begin_on`] sends these the BEGIN, and the steps that they have missed.
 //! 3. If the statement needs them, the participants get one snapshot (`snapshot.rs`) and one time (`clock.rs`).
+//!
+//! If no transaction is open, the statement only gets its connections, and no shard becomes a participant.
 
 use std::collections::BTreeSet;
 
