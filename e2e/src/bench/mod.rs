@@ -49,7 +49,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "backup" = backup::run:
         "time to back up 1 GiB of each kind to MinIO, and to restore it (QUARTET_BACKUP_KINDS, QUARTET_BACKUP_MIB)";
     "galeracluster" = galeracluster::run:
-        "inserts per second, with and without TLS and Galera; time without writes after servers are killed";
+        "inserts and DDL per second, compared with plain Galera; the cost of TLS; time without writes after servers are killed";
     "move" = router::moves::run:
         "a move of 1 GiB to two shards under TPC-B: its time beside a dump and restore, and the longest wait (QUARTET_MOVE_MIB)";
     "operator" = operator::run:
@@ -69,13 +69,13 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "sync-backlog" = synccluster::backlog::run:
         "memory and pauses of locks with 1,000,000 messages of 1 KiB: publishing, catching up and restarting";
     "sync-cache" = synccluster::costs::run:
-        "commands on collections of 100 and 100,000 elements, and pipelines between zones, compared with Redis";
+        "commands on collections of 100 and 100,000 elements, pipelines between zones, and 300,000 durable keys, compared with Redis";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:
         "synccluster-peers, synccluster-failover and synccluster-kind";
     "synccluster-peers" = synccluster::peers::run:
-        "locks, queues and cache hits per second, with and without TLS, compared with etcd, NATS JetStream and Redis";
+        "locks, queues, cache hits and scripts per second, with and without TLS, compared with etcd, NATS JetStream and Redis";
     "synccluster-failover" = synccluster::failover:
         "time without service after the leader is killed, compared with etcd, as processes on this machine";
     "synccluster-kind" = synccluster::kind:

@@ -19,7 +19,7 @@ use stores::Store;
 use uuid::Uuid;
 
 use super::http::Connection;
-use super::rates::{self, Length, Peer, Plan};
+use super::rates::{self, Length, Peer, Plan, Run};
 use super::settings;
 use crate::machine::rust;
 use crate::machine::tools::{self, Need};
@@ -28,36 +28,85 @@ use crate::progress::Progress;
 
 /// A client that writes large objects overwrites so many in turn, so that the disk does not fill.
 const LARGE_OBJECTS: u64 = 2;
+/// Takes the place of the body's hash in a signature.
+const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
-pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
-    let (folder, node) = (super::data(paths), node(paths, progress).await?);
-    for tool in ["minio", "garage", "weed"] {
-        tools::ensure(paths, progress, Need::Only(tool)).await?;
-    }
-    let stores = [
-        Store::quartet(&node, &folder, 3).await?,
-        Store::quartet_with_tls(&node, &folder).await?,
-        Store::minio(&tools::path(paths, "minio"), &folder).await?,
-        Store::garage(&tools::path(paths, "garage"), &folder).await?,
-        Store::seaweedfs(&tools::path(paths, "weed"), &folder).await?,
-    ];
-    let mut tables = serde_json::Map::new();
-    for (size, bytes, clients) in [("1_kib", 1 << 10, 64), ("8_mib", 8 << 20, 4)] {
-        let body = Arc::new(Body::random(bytes));
-        for method in ["GET", "PUT"] {
-            let operation = format!("{}_{size}", method.to_lowercase());
-            let sides = stores.each_ref().map(|store| Side { store, method, body: Arc::clone(&body) });
-            let plan = Plan { operation: &operation, clients: &[clients], rounds: 3, length: Length::USUAL };
-            let table = rates::compare(&sides, &plan, progress).await?;
-            tables.insert(operation, table);
+const SYSTEMS: [&str; 6] = ["quartet", "quartet-tls", "minio", "garage", "seaweedfs", "minio-one-process"];
+
+struct Table {
+    name: &'static str,
+    method: &'static str,
+    bytes: usize,
+    clients: usize,
+    is_signed: bool,
+}
+
+const TABLES: [Table; 5] = [
+    Table { name: "get-1-kib", method: "GET", bytes: 1 << 10, clients: 64, is_signed: true },
+    Table { name: "put-1-kib", method: "PUT", bytes: 1 << 10, clients: 64, is_signed: true },
+    Table { name: "get-8-mib", method: "GET", bytes: 8 << 20, clients: 4, is_signed: true },
+    Table { name: "put-8-mib", method: "PUT", bytes: 8 << 20, clients: 4, is_signed: true },
+    Table { name: "unsigned-put-8-mib", method: "PUT", bytes: 8 << 20, clients: 4, is_signed: false },
+];
+
+impl Table {
+    fn has(&self, system: &str) -> bool {
+        match system {
+            "quartet" => true,
+            "minio-one-process" => !self.is_signed,
+            _ => self.is_signed,
         }
     }
+}
+
+pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
+    let wanted = settings::selected(settings::TABLES, &TABLES.map(|table| table.name))?;
+    let wanted: Vec<_> = TABLES.iter().filter(|table| wanted.contains(&table.name)).collect();
+    let systems = settings::selected(settings::SYSTEMS, &SYSTEMS)?;
+    let mut stores = Vec::new();
+    for system in SYSTEMS {
+        if systems.contains(&system) && wanted.iter().any(|table| table.has(system)) {
+            stores.push((system, Box::pin(start(system, paths, progress)).await?));
+        }
+    }
+
+    let mut tables = serde_json::Map::new();
+    for table in wanted {
+        let body = Body::random(table.bytes);
+        let body = Arc::new(if table.is_signed { body } else { Body::unsigned(body.bytes) });
+        let stores = stores.iter().filter(|(system, _)| table.has(system));
+        let sides: Vec<_> =
+            stores.map(|(_, store)| Side { store, method: table.method, body: Arc::clone(&body) }).collect();
+        let operation = table.name.replace('-', "_");
+        let plan =
+            Plan { operation: &operation, clients: &[table.clients], rounds: 3, length: Length::USUAL };
+        let rows = rates::compare(&sides, &plan, progress).await?;
+        tables.insert(operation, rows);
+    }
     Ok(json!({
-        "method": "three servers each, those of MinIO in network namespaces; closed-loop clients with a connection each, spread over the servers, with signed \
-            payloads; servers and clients on this machine; medians of alternating rounds",
+        "method": "three servers each, those of MinIO in network namespaces; MinIO as one process has three drives, one \
+            for parity; closed-loop clients with a connection each, spread over the servers, with signed payloads \
+            unless the table says otherwise; servers and clients on this machine; medians of alternating rounds",
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "s3": tables,
     }))
+}
+
+/// Builds or installs its program first.
+async fn start(system: &str, paths: &Paths, progress: &Progress) -> Result<Store> {
+    let folder = super::data(paths);
+    let tool = async |name: &'static str| {
+        tools::ensure(paths, progress, Need::Only(name)).await?;
+        anyhow::Ok(tools::path(paths, name))
+    };
+    match system {
+        "quartet" => Store::quartet(&node(paths, progress).await?, &folder, 3).await,
+        "quartet-tls" => Store::quartet_with_tls(&node(paths, progress).await?, &folder).await,
+        "minio" => Store::minio(&tool("minio").await?, &folder).await,
+        "minio-one-process" => Store::minio_as_one_process(&tool("minio").await?, &folder).await,
+        "garage" => Store::garage(&tool("garage").await?, &folder).await,
+        _ => Store::seaweedfs(&tool("weed").await?, &folder).await,
+    }
 }
 
 async fn node(paths: &Paths, progress: &Progress) -> Result<std::path::PathBuf> {
@@ -81,11 +130,20 @@ impl Body {
         Self { sha256: format!("{:x}", Sha256::digest(&bytes)), bytes }
     }
 
+    fn unsigned(bytes: Vec<u8>) -> Self {
+        Self { bytes, sha256: UNSIGNED.to_owned() }
+    }
+
     /// Differs from all others in each MiB, so that no store can keep it only once.
     fn varied(&self) -> Self {
         let mut bytes = self.bytes.clone();
         bytes.chunks_mut(1 << 20).for_each(|chunk| chunk[..16].copy_from_slice(Uuid::new_v4().as_bytes()));
-        Self::of(bytes)
+        if self.sha256 == UNSIGNED { Self::unsigned(bytes) } else { Self::of(bytes) }
+    }
+
+    fn is_varied_to(&self, bytes: &[u8]) -> bool {
+        let mut chunks = self.bytes.chunks(1 << 20).zip(bytes.chunks(1 << 20));
+        self.bytes.len() == bytes.len() && chunks.all(|(ours, theirs)| ours[16..] == theirs[16..])
     }
 }
 
@@ -118,6 +176,17 @@ impl Peer for Side<'_> {
 
     fn cpu_seconds(&self) -> Result<f64> {
         self.store.cpu_seconds()
+    }
+
+    /// No hash proves that an unsigned body has arrived, so each client's first object is read back.
+    async fn measure(&self, clients: usize, length: Length) -> Result<Run> {
+        let run = rates::run(self, clients, length).await?;
+        for number in (0..clients).filter(|_| self.body.sha256 == UNSIGNED) {
+            let Client { mut s3, path, .. } = self.client(number).await?;
+            let read = s3.ask("GET", &format!("{path}-1"), &Body::of(Vec::new())).await?;
+            ensure!(self.body.is_varied_to(&read), "{path}-1 differs from what was written");
+        }
+        Ok(run)
     }
 }
 

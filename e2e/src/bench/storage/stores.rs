@@ -84,6 +84,16 @@ impl Store {
         store.serving().await
     }
 
+    /// The same parts on three drives of one server, without a network between them.
+    pub(super) async fn minio_as_one_process(program: &Path, data: &Path) -> Result<Self> {
+        let mut store = Self::new("MinIO-one-process", program, data)?;
+        let [s3] = ports()?;
+        let drives = format!("{}/{{0...{}}}", store.folder.display(), SERVERS - 1);
+        store.start(&format!("server --quiet --address {} {drives}", s3[0]))?;
+        store.s3 = vec![s3[0]];
+        store.serving().await
+    }
+
     /// One server, at another address of this machine than loopback.
     pub async fn single_minio(program: &Path, data: &Path, address: IpAddr) -> Result<Self> {
         let mut store = Self::new("MinIO", program, data)?;

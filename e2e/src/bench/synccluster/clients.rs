@@ -34,6 +34,8 @@ pub(super) enum Work {
     Cache,
     /// Sends this number of commands in a pipeline, with the protocol of Redis.
     Redis(super::redis::Test, usize),
+    /// Runs the script of a rate limiter.
+    Script(super::script::Keys),
 }
 
 pub(super) struct Client {

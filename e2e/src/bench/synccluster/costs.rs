@@ -1,4 +1,4 @@
-//! What one client of the cache waits for: commands on small and large collections, and pipelines between zones.
+//! What one client of the cache waits for: commands on small and large collections, pipelines between zones, and many keys.
 //!
 //! Redis syncs every write here. With one partition, the client's member is not the leader.
 
@@ -12,9 +12,12 @@ use serde_json::{Value, json};
 use super::super::rates::{median, rounded};
 use super::super::resp::Redis;
 use super::super::{data, settings};
+use super::many_keys;
 use super::members::{Members, Program, System};
 use crate::paths::Paths;
 use crate::progress::Progress;
+
+const SYSTEMS: [System; 3] = [System::Quartet, System::OnePartition, System::SyncingRedis];
 
 const SIZES: [usize; 2] = [100, 100_000];
 const FILLED_AT_ONCE: usize = 100;
@@ -27,13 +30,15 @@ const PIPELINE_ROUNDS: usize = 3;
 const DELAY: Duration = Duration::from_micros(500);
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
+    let tables = settings::selected(settings::TABLES, &["collections", "pipelines", "many-keys"])?;
+    let systems = settings::selected(settings::SYSTEMS, &SYSTEMS.map(System::name))?;
     let mut programs = Vec::new();
-    for system in [System::Quartet, System::OnePartition, System::SyncingRedis] {
+    for system in SYSTEMS.into_iter().filter(|system| systems.contains(&system.name())) {
         programs.push(system.program(paths, progress).await?);
     }
 
     let mut result = json!({});
-    for table in settings::selected(settings::TABLES, &["collections", "pipelines"])? {
+    for table in tables {
         let mut rows = Vec::new();
         for program in &programs {
             let folder = data(paths).join(table).join(program.system.name());
@@ -41,6 +46,10 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
                 // Its keys would have different homes.
                 ("collections", System::Quartet) => continue,
                 ("collections", _) => collections(program, &folder).await?,
+                ("many-keys", _) => {
+                    let tools = System::Redis.program(paths, progress).await?.path.with_file_name("");
+                    many_keys::measure(program, &tools, &folder).await?
+                }
                 _ => pipelines(program, &folder).await?,
             };
             row["system"] = json!(program.system.name());

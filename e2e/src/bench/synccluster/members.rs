@@ -48,6 +48,8 @@ pub(super) enum System {
 pub(super) struct Program {
     pub(super) system: System,
     pub(super) path: PathBuf,
+    /// Quartet's options for its cache. Other systems ignore them.
+    pub(super) cache: &'static [&'static str],
 }
 
 /// Killed when dropped.
@@ -91,14 +93,18 @@ impl System {
         let tool = match self {
             Self::Quartet | Self::QuartetTls | Self::OnePartition => {
                 let path = settings::node(progress, rust::node(paths, rust::RELEASE)).await?;
-                return Ok(Program { system: self, path });
+                let cache: &[_] = match self {
+                    Self::OnePartition => &["--cache-max-bytes 192Mi", "--durable-keys durable:*"],
+                    _ => &[],
+                };
+                return Ok(Program { system: self, path, cache });
             }
             Self::Etcd => "etcd",
             Self::JetStream => "nats-server",
             Self::Redis | Self::SyncingRedis => "redis-server",
         };
         tools::ensure(paths, progress, Need::Only(tool)).await?;
-        Ok(Program { system: self, path: tools::path(paths, tool).canonicalize()? })
+        Ok(Program { system: self, path: tools::path(paths, tool).canonicalize()?, cache: &[] })
     }
 }
 
@@ -253,12 +259,11 @@ impl Members {
              --data {index}",
             all(|at, peer| format!("{at}={peer}"))
         );
+        let quartet = [&[quartet.as_str()], self.program.cache].concat().join(" ");
         Ok(match self.system() {
             System::Quartet => quartet,
             System::QuartetTls => quartet + " --tls . --tls-mode required",
-            System::OnePartition => {
-                quartet + " --partitions 1 --cache-max-bytes 192Mi --durable-keys durable:*"
-            }
+            System::OnePartition => quartet + " --partitions 1",
             System::Etcd => format!(
                 "--name {index} --initial-cluster {} --log-level warn \
                  --initial-advertise-peer-urls http://{peer} --listen-peer-urls http://{peer} \

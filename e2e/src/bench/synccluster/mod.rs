@@ -6,9 +6,11 @@ pub(super) mod costs;
 mod etcd;
 mod failover;
 mod jetstream;
+mod many_keys;
 mod members;
 pub(super) mod peers;
 mod redis;
+mod script;
 mod side;
 
 use std::path::Path;

@@ -11,18 +11,21 @@ use super::super::rates::{self, Length, Plan};
 use super::super::{data, settings};
 use super::clients::{BODY_BYTES, Work};
 use super::etcd;
-use super::members::System::{Etcd, JetStream, OnePartition, Quartet, QuartetTls, Redis};
+use super::members::System::{Etcd, JetStream, OnePartition, Quartet, QuartetTls, Redis, SyncingRedis};
 use super::members::{Members, Program, System};
 use super::redis::Test;
+use super::script::{self, Keys};
 use super::side::Side;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const SYSTEMS: [System; 6] = [Quartet, QuartetTls, OnePartition, Etcd, JetStream, Redis];
+const SYSTEMS: [System; 7] = [Quartet, QuartetTls, OnePartition, Etcd, JetStream, Redis, SyncingRedis];
 const ROUNDS: usize = 3;
 const TIMED: Length = Length::Time(Duration::from_secs(2));
 /// In batches, and a multiple of each number of clients.
 const BACKLOG: Length = Length::Operations(512);
+/// A fixed number, so that all systems have the same share of first reads: a tenth.
+const READS: Length = Length::Operations(1_000_000);
 
 struct Table {
     name: &'static str,
@@ -43,7 +46,7 @@ const fn table(
     Table { name, unit, work, length, systems }
 }
 
-const TABLES: [Table; 11] = [
+const TABLES: [Table; 14] = [
     table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
     table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
     table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
@@ -52,9 +55,12 @@ const TABLES: [Table; 11] = [
     table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetTls, Redis]),
     table("get-new", "hit", Work::Redis(Test::GetNew, 1), TIMED, &[Quartet, Redis]),
     table("get-16", "hit", Work::Redis(Test::Get, 16), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("get-new-16", "hit", Work::Redis(Test::GetNew, 16), READS, &[Quartet, Redis]),
     table("set", "write", Work::Redis(Test::Set, 1), TIMED, &[Quartet, Redis]),
     table("set-16", "write", Work::Redis(Test::Set, 16), TIMED, &[Quartet, OnePartition, Redis]),
     table("incr-durable", "write", Work::Redis(Test::Incr, 1), TIMED, &[Quartet, Redis]),
+    table("script", "call", Work::Script(Keys::ManyEvictable), TIMED, &[Quartet, Redis]),
+    table("script-durable", "call", Work::Script(Keys::OneDurable), TIMED, &[Quartet, SyncingRedis]),
 ];
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
@@ -63,7 +69,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
     let wanted: Vec<_> = TABLES.iter().filter(|table| wanted.contains(&table.name)).collect();
     let (mut programs, mut redis_tools) = (Vec::new(), PathBuf::new());
     for system in SYSTEMS.into_iter().filter(|it| wanted.iter().any(|table| table.systems.contains(it))) {
-        if system == Redis {
+        if matches!(system, Redis | SyncingRedis) {
             redis_tools = system.program(paths, progress).await?.path.with_file_name("");
         }
         if systems.contains(&system.name()) {
@@ -80,7 +86,8 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
         tables.insert(table.name.to_owned(), progress.step(table.name, Box::pin(rows)).await?);
     }
     Ok(json!({
-        "method": "three members each, and one Redis without persistence; members and clients on this machine; \
+        "method": "three members each, and one Redis, without persistence or syncing every write; \
+            members and clients on this machine; \
             closed-loop clients with a connection each; medians of alternating rounds; etcd with its gRPC client; \
             one queue, or one work-queue stream with three replicas, sync_interval always, a pull consumer and \
             confirmed acknowledgements; the cache with redis-benchmark on one member",
@@ -100,7 +107,9 @@ impl Table {
         progress: &Progress,
     ) -> Result<Value> {
         let start = async |program: &Program| {
-            Members::start(program.system.members(), program, &folder.join(program.system.name())).await
+            let cache = if let Work::Script(_) = self.work { script::CACHE } else { program.cache };
+            let program = Program { cache, ..program.clone() };
+            Members::start(program.system.members(), &program, &folder.join(program.system.name())).await
         };
         let programs = programs.iter().filter(|program| self.systems.contains(&program.system));
         let clusters = try_join_all(programs.map(start)).await?;
@@ -111,12 +120,13 @@ impl Table {
                 sides.push(Side::new("etcd put if absent", members, Work::PutIfAbsent, tool));
             }
         }
-        let clients = match self.work {
-            Work::HandOver => [2, 64],
-            Work::Redis(..) => [1, 50],
-            _ => [1, 64],
+        let clients: &[_] = match (self.work, self.length) {
+            (Work::HandOver, _) => &[2, 64],
+            (Work::Redis(..), Length::Operations(_)) => &[50],
+            (Work::Redis(..) | Work::Script(_), _) => &[1, 50],
+            _ => &[1, 64],
         };
-        let plan = Plan { operation: self.unit, clients: &clients, rounds: ROUNDS, length: self.length };
+        let plan = Plan { operation: self.unit, clients, rounds: ROUNDS, length: self.length };
         rates::compare(&sides, &plan, progress).await
     }
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::super::rates::Run;
+use super::super::rates::{Length, Run};
 use super::clients::BODY_BYTES;
 use super::members::Members;
 use crate::command::Command;
 
+/// Limit for a run of a tool.
+pub(super) const DEADLINE: Duration = Duration::from_mins(10);
 const KEYS: u32 = 100_000;
-const KEYS_PER_COMMAND: usize = 2000;
+pub(super) const KEYS_PER_COMMAND: usize = 2000;
 /// The key of the counter, as `redis-benchmark` names it.
 const COUNTER: &str = "counter:__rand_int__";
 
@@ -32,7 +34,7 @@ pub(super) async fn measure(
     test: Test,
     clients: usize,
     pipeline: usize,
-    duration: Duration,
+    length: Length,
 ) -> Result<Run> {
     let options = members.redis_options().await?;
     let tool = |name: &str| Command::new(tools.join(name)).args(&options);
@@ -57,20 +59,39 @@ pub(super) async fn measure(
         Test::Set => format!("set -r {KEYS} -d {BODY_BYTES}"),
         Test::Incr => "incr".into(),
     };
-    let measure = async |requests: f64| {
-        let options = format!("--csv -t {chosen} -c {clients} -P {pipeline} -n {requests:.0}");
-        let cpu = members.cpu_seconds()?;
-        let report = tool("redis-benchmark").args(options.split(' ')).text().await?;
-        let cpu_us = (members.cpu_seconds()? - cpu) * 1e6 / requests;
-        parse(&report, cpu_us).with_context(|| format!("redis-benchmark printed {report}"))
+    let (work, batch) = (format!("-P {pipeline} -t {chosen}"), f64::from(u32::try_from(clients * pipeline)?));
+    let requests = match length {
+        Length::Operations(requests) => f64::from(u32::try_from(requests)?),
+        Length::Time(duration) => {
+            let first = benchmark(tools, members, clients, batch * 30.0 + 1000.0, &work).await?;
+            batches_in(duration, &first) * batch
+        }
     };
-    let batch = f64::from(u32::try_from(clients * pipeline)?);
-    // The tool takes no duration, so a first run finds the number of requests. Its rate would include the handshakes.
-    let first = measure(batch * 30.0 + 1000.0).await?;
-    let run = measure((duration.as_secs_f64() * 1e3 / first.median_ms.max(0.01)).ceil() * batch).await?;
+    let run = benchmark(tools, members, clients, requests, &work).await?;
     // The tool does not tell hits from misses.
     ensure!(test == Test::Incr || has_all_keys().await?, "not all of the {KEYS} keys exist");
     Ok(run)
+}
+
+/// Runs `redis-benchmark`, which fails at the first reply that is an error. `work`: its last arguments.
+pub(super) async fn benchmark(
+    tools: &Path,
+    members: &Members,
+    clients: usize,
+    requests: f64,
+    work: &str,
+) -> Result<Run> {
+    let tool = Command::new(tools.join("redis-benchmark")).args(members.redis_options().await?);
+    let options = format!("--csv -c {clients} -n {requests:.0} {work}");
+    let cpu = members.cpu_seconds()?;
+    let report = tool.args(options.split(' ')).deadline(DEADLINE).text().await?;
+    let cpu_us = (members.cpu_seconds()? - cpu) * 1e6 / requests;
+    parse(&report, cpu_us).with_context(|| format!("redis-benchmark printed {report}"))
+}
+
+/// The tool takes no duration, so a first run finds how often each client can send. Its rate would include the handshakes.
+pub(super) fn batches_in(duration: Duration, first: &Run) -> f64 {
+    (duration.as_secs_f64() * 1e3 / first.median_ms.max(0.01)).ceil()
 }
 
 fn parse(report: &str, cpu_us: f64) -> Result<Run> {

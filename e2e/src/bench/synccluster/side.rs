@@ -11,7 +11,7 @@ use super::super::rates::{self, Client as _, Length, Run};
 use super::clients::{Client, Work};
 use super::jetstream::JetStream;
 use super::members::{Members, System};
-use super::{etcd, redis};
+use super::{etcd, redis, script};
 use crate::wait::until;
 
 const SOON: Duration = Duration::from_mins(1);
@@ -87,8 +87,11 @@ impl rates::Peer for Side<'_> {
                     (0..clients).map(|_| members[self.next_turn() % members.len()]).collect();
                 etcd::measure(self.members, self.tool, work, &endpoints, duration).await
             }
-            (Work::Redis(test, pipeline), Length::Time(duration)) => {
-                redis::measure(self.tool, self.members, test, clients, pipeline, duration).await
+            (Work::Redis(test, pipeline), _) => {
+                redis::measure(self.tool, self.members, test, clients, pipeline, length).await
+            }
+            (Work::Script(keys), Length::Time(duration)) => {
+                script::measure(self.tool, self.members, keys, clients, duration).await
             }
             (Work::Publish(batch), _) => {
                 let run = rates::run(self, clients, length).await?;
@@ -101,7 +104,7 @@ impl rates::Peer for Side<'_> {
                 self.wait_empty().await?;
                 run.of_items(batch)
             }
-            (Work::Redis(..) | Work::Consume(_), _) => bail!("{:?} cannot run for {length:?}", self.work),
+            (Work::Script(_) | Work::Consume(_), _) => bail!("{:?} cannot run for {length:?}", self.work),
             _ => rates::run(self, clients, length).await,
         }
     }

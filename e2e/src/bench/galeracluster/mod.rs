@@ -1,5 +1,7 @@
-//! Benchmarks of GaleraCluster: the cost of the proxy, replication, TLS and the archive for inserts, and the time without
-//! acknowledged writes after servers are killed.
+//! Benchmarks of GaleraCluster: the cost of the proxy, replication, TLS and the archive for inserts, DDL beside plain
+//! Galera, and the time without acknowledged writes after servers are killed.
+
+mod peers;
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use serde_json::{Value, json};
 
-use super::rates::{self, Length, Peer as _, Plan, seconds};
+use super::rates::{self, Length, Peer as _, Plan, Run, seconds};
 use super::{processor, settings};
 use crate::args::Up;
 use crate::faults::target::Target;
@@ -23,7 +25,9 @@ use crate::stage::Stage;
 use crate::up;
 use crate::wait::until;
 
-const TABLES: [&str; 4] = ["inserts", "tls", "archive", "outages"];
+const TABLES: [&str; 5] = ["inserts", "ddl", "tls", "archive", "outages"];
+/// Those of the tables `inserts` and `ddl`.
+const SYSTEMS: [&str; 4] = ["proxy", "member", "plain-galera", "single"];
 const IMAGES: &str = "QUARTET_BENCH_IMAGES";
 const PLAN: Plan = Plan { operation: "insert", clients: &[1, 16], rounds: 5, length: Length::USUAL };
 /// The cluster with `tls.required`.
@@ -31,19 +35,19 @@ const SECURED: &str = "secured";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS inserts (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, value CHAR(100) NOT NULL)";
 const INSERT: &str = "INSERT INTO inserts (value) VALUES (REPEAT('x', 100))";
+const DDL: [&str; 3] = [
+    "CREATE TABLE altered (id INT PRIMARY KEY, value CHAR(100) NOT NULL)",
+    "ALTER TABLE altered ADD COLUMN added INT",
+    "DROP TABLE altered",
+];
+const DDL_PLAN: Plan =
+    Plan { operation: "create_alter_drop", clients: &[1], rounds: 3, length: Length::USUAL };
 /// Number of rounds, each with both kinds of kills.
 const KILLS: usize = 10;
 
-const SINGLE: &str = "single";
-/// `$1` is the configuration file, `$2` the initial SQL.
-const START_SINGLE: &str = "mkdir -p /run/mysqld/files
-echo \"$1\" > /run/mysqld/my.cnf
-echo \"$2\" > /run/mysqld/first.sql
-mariadb-install-db --no-defaults --datadir=/data/mysql --skip-test-db > /dev/null
-exec mariadbd --defaults-file=/run/mysqld/my.cnf --wsrep-on=OFF --init-file=/run/mysqld/first.sql";
-
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let wanted = settings::selected(settings::TABLES, &TABLES)?;
+    let systems = settings::selected(settings::SYSTEMS, &SYSTEMS)?;
     let images = settings::value(IMAGES).unwrap_or_else(|| "release".to_owned());
     let options = match images.as_str() {
         "release" => Up::released(),
@@ -77,12 +81,20 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         result["archive"] =
             progress.step("inserts per second, with and without the archive", Box::pin(rows)).await?;
     }
-    if wanted.contains(&"inserts") {
-        let rows = async {
-            Ok((rates::compare(&servers(&cluster).await?, &PLAN, progress).await?, "done".to_owned()))
-        };
-        result["inserts"] =
-            progress.step("inserts per second, compared with MariaDB without Galera", Box::pin(rows)).await?;
+    if wanted.contains(&"inserts") || wanted.contains(&"ddl") {
+        let started = async { Ok((servers(&cluster, &systems).await?, "done".to_owned())) };
+        let mut servers = progress.step("the compared servers", Box::pin(started)).await?;
+        for (table, work, plan) in [("inserts", Work::Insert, PLAN), ("ddl", Work::Ddl, DDL_PLAN)] {
+            if wanted.contains(&table) {
+                for server in &mut servers {
+                    server.work = work;
+                }
+                let rows =
+                    async { Ok((rates::compare(&servers, &plan, progress).await?, "done".to_owned())) };
+                result[table] = progress.step(table, Box::pin(rows)).await?;
+            }
+        }
+        peers::remove(&stage).await?;
     }
     if wanted.contains(&"outages") {
         let times = async { Ok((kills(cluster, progress).await?, "done".to_owned())) };
@@ -93,6 +105,12 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     Ok(result)
 }
 
+#[derive(Clone, Copy)]
+enum Work {
+    Insert,
+    Ddl,
+}
+
 /// A measured system.
 struct Server {
     name: &'static str,
@@ -100,32 +118,76 @@ struct Server {
     tls: Option<SslOpts>,
     /// All containers that take part in an insert, for their CPU time.
     containers: Vec<String>,
+    /// The size of its Galera cluster, or 0.
+    members: u16,
+    work: Work,
+}
+
+impl Server {
+    /// Without a proxy. The client connects to the first of the pods.
+    fn direct(name: &'static str, account: &Account, pods: &[Target], members: u16) -> Self {
+        let account = Account { host: pods[0].address.clone(), ..account.clone() };
+        let containers = pods.iter().map(|pod| pod.container_id.clone()).collect();
+        Self { name, account, tls: None, containers, members, work: Work::Insert }
+    }
+}
+
+struct Client {
+    connection: Conn,
+    work: Work,
 }
 
 impl rates::Peer for Server {
-    type Client = Conn;
+    type Client = Client;
 
     fn name(&self) -> &str {
         self.name
     }
 
-    async fn client(&self, _: usize) -> Result<Conn> {
+    async fn client(&self, _: usize) -> Result<Client> {
         let Account { host, port, user, password, database } = &self.account;
         let options = OptsBuilder::default().ip_or_hostname(host).tcp_port(*port).prefer_socket(false);
         let options = options.user(Some(user)).pass(Some(password)).db_name(Some(database));
         let connecting = tokio::time::timeout(SOON, Conn::new(options.ssl_opts(self.tls.clone())));
-        Ok(connecting.await.context("connecting timed out")??)
+        Ok(Client { connection: connecting.await.context("connecting timed out")??, work: self.work })
     }
 
     fn cpu_seconds(&self) -> Result<f64> {
         processor::of_containers(&self.containers)
     }
+
+    /// A cluster that has lost a member does less work.
+    async fn measure(&self, clients: usize, length: Length) -> Result<Run> {
+        let run = rates::run(self, clients, length).await?;
+        let size = status(&mut self.client(0).await?.connection, "wsrep_cluster_size").await?;
+        ensure!(
+            size.parse::<u16>().unwrap_or(0) == self.members,
+            "it has {size} of {} members",
+            self.members
+        );
+        Ok(run)
+    }
 }
 
-impl rates::Client for Conn {
+impl rates::Client for Client {
     async fn operate(&mut self) -> Result<()> {
-        Ok(self.exec_drop(INSERT, ()).await?)
+        match self.work {
+            Work::Insert => self.connection.exec_drop(INSERT, ()).await?,
+            Work::Ddl => {
+                for statement in DDL {
+                    self.connection.query_drop(statement).await.context(statement)?;
+                }
+            }
+        }
+        Ok(())
     }
+}
+
+/// Empty if the server has no such variable.
+async fn status(connection: &mut Conn, variable: &str) -> Result<String> {
+    let row: Option<(String, String)> =
+        connection.query_first(format!("SHOW STATUS LIKE '{variable}'")).await?;
+    Ok(row.unwrap_or_default().1)
 }
 
 /// Two equal clusters, each through its proxy. The client verifies the certificate and its name.
@@ -163,30 +225,41 @@ async fn with_and_without_archive(plain: &Cluster, progress: &Progress) -> Resul
 /// The writer's Service, with the table.
 async fn proxied(name: &'static str, cluster: &Cluster, tls: Option<SslOpts>) -> Result<Server> {
     let containers = containers(&[cluster.member_pods().await?, cluster.proxy_pods().await?].concat())?;
-    let server = Server { name, account: cluster.writer_account().await?, tls, containers };
-    let mut client = until(&format!("a connection {name}"), SOON, async || server.client(0).await).await?;
-    let cipher: Option<(String, String)> =
-        client.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'").await?;
-    let cipher = cipher.unwrap_or_default().1;
+    let account = cluster.writer_account().await?;
+    let server = Server { name, account, tls, containers, members: MEMBERS, work: Work::Insert };
+    let connect = async || Ok(server.client(0).await?.connection);
+    let mut client = until(&format!("a connection {name}"), SOON, connect).await?;
+    let cipher = status(&mut client, "Ssl_cipher").await?;
     ensure!(cipher.is_empty() == server.tls.is_none(), "a connection {name} has the cipher \"{cipher}\"");
     client.query_drop(TABLE).await?;
     Ok(server)
 }
 
-/// The same member with and without the proxy, and a server without replication.
-async fn servers(cluster: &Cluster) -> Result<[Server; 3]> {
+/// The same member with and without the proxy, plain Galera, and a server without replication.
+async fn servers(cluster: &Cluster, systems: &[&str]) -> Result<Vec<Server>> {
     let proxied = proxied("through the proxy", cluster, None).await?;
-    let writer = cluster.target(writer(&proxied.account).await?).await?;
-    let single = single(&cluster.stage, &writer.pod, &proxied.account).await?;
-    let at = |pod: &Target| Account { host: pod.address.clone(), ..proxied.account.clone() };
-    let (direct, alone) = (at(&writer), at(&single));
-    alone.connect().await?.query_drop(TABLE).await?;
-    let members = containers(&cluster.member_pods().await?)?;
-    Ok([
-        proxied,
-        Server { name: "to the member", account: direct, tls: None, containers: members },
-        Server { name: "without Galera", account: alone, tls: None, containers: vec![single.container_id] },
-    ])
+    let (account, writer) = (proxied.account.clone(), writer(&proxied.account).await?);
+    let mut members = Vec::new();
+    for offset in 0..MEMBERS {
+        members.push(cluster.target((writer + offset) % MEMBERS).await?);
+    }
+
+    let mut servers = Vec::new();
+    if systems.contains(&"proxy") {
+        servers.push(proxied);
+    }
+    if systems.contains(&"member") {
+        servers.push(Server::direct("to the member", &account, &members, MEMBERS));
+    }
+    if systems.contains(&"plain-galera") {
+        let pods = peers::plain_galera(&cluster.stage, &members, &account).await?;
+        servers.push(Server::direct("plain Galera", &account, &pods, MEMBERS));
+    }
+    if systems.contains(&"single") {
+        let pod = peers::single(&cluster.stage, &members[0], &account).await?;
+        servers.push(Server::direct("without Galera", &account, &[pod], 0));
+    }
+    Ok(servers)
 }
 
 fn containers(pods: &[Pod]) -> Result<Vec<String>> {
@@ -198,43 +271,6 @@ async fn writer(account: &Account) -> Result<u16> {
     let name: Option<String> = account.connect().await?.query_first("SELECT @@wsrep_node_name").await?;
     let ordinal = name.as_deref().and_then(|name| name.rsplit_once('-')?.1.parse().ok());
     ordinal.with_context(|| format!("{name:?} is not a member"))
-}
-
-/// Starts MariaDB without Galera, with the member's image, settings and resources and a volume of the same class.
-async fn single(stage: &Stage, member: &str, account: &Account) -> Result<Target> {
-    let settings = stage.exec(member, &["grep", "-v", "^wsrep_", "/run/mysqld/my.cnf"]).await?;
-    let Account { user, password, database, .. } = account;
-    let first = format!(
-        "CREATE DATABASE {database};\nCREATE USER {user} IDENTIFIED BY '{password}';\nGRANT ALL ON {database}.* TO {user};"
-    );
-    let like = serde_json::to_value(stage.api::<Pod>().get(member).await?.spec)?;
-    let server = &like["containers"][0];
-    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": SINGLE},
-        "spec": {
-            "terminationGracePeriodSeconds": 0,
-            "securityContext": like["securityContext"],
-            "containers": [{
-                "name": "mariadb", "image": server["image"], "resources": server["resources"],
-                "securityContext": server["securityContext"],
-                "command": ["bash", "-euc", START_SINGLE, SINGLE, settings, first],
-                "volumeMounts": [
-                    {"name": "data", "mountPath": "/data"}, {"name": "run", "mountPath": "/run/mysqld"},
-                    {"name": "tmp", "mountPath": "/tmp"},
-                ],
-            }],
-            "volumes": [
-                {"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}},
-                {"name": "run", "emptyDir": {}}, {"name": "tmp", "emptyDir": {}},
-            ],
-        },
-    });
-    stage.apply(&pod.to_string()).await?;
-    let target = stage.wait_pod(SINGLE, None, RECOVERY_DEADLINE).await?;
-    let account = Account { host: target.address.clone(), ..account.clone() };
-    until("a connection to the single server", SOON, async || Ok(account.connect().await?)).await?;
-    Ok(target)
 }
 
 /// Measures the longest time without an acknowledged write, with the scenarios' load on the writer's Service.
