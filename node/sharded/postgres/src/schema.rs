@@ -39,7 +39,8 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         ensure_user(&session, name, password).await.map_err(failed(&format!("user {name}")))?;
     }
     rights::lock_out_refused(&session, inputs).await.map_err(failed("users with unknown settings"))?;
-    rights::revoke_removed(&session, inputs).await.map_err(failed("removed rights"))?;
+    let marked = rights::mark_databases(&session, inputs).await.map_err(failed("alsoDatabases"))?;
+    rights::revoke_removed(&session, inputs, &marked).await.map_err(failed("removed rights"))?;
     rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
     rights::remove_levels_of_owners(&session, inputs).await.map_err(failed("owners"))?;
     rights::apply_predefined_roles(&session, inputs).await.map_err(failed("internal users"))?;
@@ -53,11 +54,11 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         let mut members = members.into_iter();
         let (what, role) = (format!("database {}", database.name), Level::Owner.role(&database.name));
         let has_restricted = !rights::restricted(inputs, &database.name).is_empty();
-        let needs_role =
-            rights::needs_owner_role(&session, inputs, &database.name).await.map_err(failed(&what))?;
+        let is_marked = marked.contains(&database.name);
         let owner = match members.next() {
             Some(user) => user.name.as_str(),
-            None if needs_role => {
+            // The role keeps the objects, so that a former owner loses them.
+            None if has_restricted || is_marked => {
                 rights::ensure_role(&session, &role).await.map_err(failed(&what))?;
                 &role
             }
@@ -71,7 +72,10 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             .await
             .map_err(failed(&what))?;
         if !is_owned || has_restricted {
-            rights::transfer(local, inputs, &database.name, owner).await.map_err(failed(&what))?;
+            rights::transfer(local, inputs, &database.name, owner, is_marked).await.map_err(failed(&what))?;
+        }
+        if is_marked && owner != role {
+            rights::unmark_if_own(&session, inputs, &database.name).await.map_err(failed(&what))?;
         }
         for member in members {
             // Objects created by one of the users belong to all of them.

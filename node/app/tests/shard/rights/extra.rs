@@ -9,6 +9,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::{MONITOR, OWNER, READER, WRITER, catalog, superuser, texts, two_shards, with_monitor};
 use crate::shard::cluster::{Cluster, Layout, connect_as};
+use crate::shard::instance::Instance;
 use crate::shard::moves::operator::Move;
 use crate::shard::users::{edit, session, set_rights, set_users};
 
@@ -189,6 +190,96 @@ async fn a_later_owner_who_gets_another_database_loses_the_first() {
     for (database, level) in [("third", Some(Owner)), ("app", None), (SECOND, None)] {
         until_true(database, async || fits(&cluster, WRITER, database, level).await).await;
     }
+}
+
+/// Sets the owners, each with its `database` and then its `alsoDatabases`. Adds a database named `step`.
+fn set_owners(cluster: &Cluster, step: &str, owners: &[(&str, &[&str])]) {
+    let entries = owners.iter().flat_map(|(name, databases)| {
+        databases.iter().map(move |database| json!({"name": name, "database": database}))
+    });
+    let entries: Vec<_> = entries.collect();
+    for shard in 0..cluster.shards.len() {
+        edit(cluster, &format!("database-{shard}.json"), |settings| {
+            settings["users"] = json!(entries);
+            settings["databases"].as_array_mut().unwrap().push(json!({"name": step}));
+        });
+    }
+}
+
+/// The last database is created when all others are done.
+async fn until_applied(cluster: &Cluster, step: &str) {
+    let created = format!("SELECT datname::text FROM pg_database WHERE datname = '{step}'");
+    for instance in cluster.shards.iter().flatten() {
+        let admin = superuser(instance).await;
+        until(step, async || texts(&admin, &created).await.pop()).await;
+    }
+}
+
+/// Those of `app`, [`SECOND`] and `third` whose table the user can read.
+async fn readable(cluster: &Cluster, user: &str) -> Vec<&'static str> {
+    let mut found = Vec::new();
+    for database in ["app", SECOND, "third"] {
+        let may_read = until("the query is answered or denied", async || {
+            match connect(cluster, user, database).await.ok()?.batch_execute("TABLE data").await {
+                Ok(()) => Some(true),
+                Err(error) => (error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)).then_some(false),
+            }
+        });
+        found.extend(may_read.await.then_some(database));
+    }
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_database_stays_with_its_owner_and_a_further_one_does_not() {
+    let mut cluster = with_second_database([(Owner, false, false); 3]);
+    set_users(&cluster, &[(OWNER, Owner), (WRITER, Owner)]);
+    for shard in 0..2 {
+        edit(&cluster, &format!("database-{shard}.json"), |settings| {
+            settings["databases"].as_array_mut().unwrap().push(json!({"name": "third", "initSql": TABLE}));
+            settings["users"] = json!([
+                {"name": OWNER, "database": "app"},
+                {"name": OWNER, "database": SECOND},
+                {"name": WRITER, "database": "third"},
+            ]);
+        });
+    }
+    cluster.start_all().await;
+
+    // The databases that the two owners list, and those that they can then read.
+    let steps: [[&[&str]; 4]; 9] = [
+        [&["app", SECOND], &["third"], &["app", SECOND], &["third"]],
+        [&["app"], &["third"], &["app"], &["third"]],
+        // A first owner keeps its tables, and a later one its membership.
+        [&["app"], &["app"], &["app"], &["app", "third"]],
+        [&["app"], &["third"], &["app"], &["app", "third"]],
+        // That membership must not lead to a further database.
+        [&["app", SECOND], &["third"], &["app", SECOND], &["third"]],
+        [&["app", SECOND], &["app", SECOND], &["app", SECOND], &["app", SECOND, "third"]],
+        [&[SECOND], &["third"], &["app", SECOND], &["third"]],
+        // It has become an owner's own database, and then a further one again.
+        [&["app"], &["third"], &["app", SECOND], &["third"]],
+        [&["app", SECOND], &["third"], &["app", SECOND], &["third"]],
+    ];
+    for (step, [first, later, of_first, of_later]) in steps.into_iter().enumerate() {
+        let step = format!("step_{step}");
+        set_owners(&cluster, &step, &[(OWNER, first), (WRITER, later)]);
+        until_applied(&cluster, &step).await;
+        assert_eq!(readable(&cluster, OWNER).await, of_first, "{step}");
+        assert_eq!(readable(&cluster, WRITER).await, of_later, "{step}");
+    }
+
+    // A manager that never saw the entry takes the database, also from a user who is removed and returns.
+    for instance in cluster.shards.iter_mut().flatten() {
+        instance.kill();
+    }
+    set_owners(&cluster, "absent", &[(WRITER, &["third"])]);
+    cluster.shards.iter_mut().flatten().for_each(Instance::start);
+    until_applied(&cluster, "absent").await;
+
+    set_owners(&cluster, "returned", &[(OWNER, &["third"]), (WRITER, &["third"])]);
+    until_applied(&cluster, "returned").await;
+    assert_eq!(readable(&cluster, OWNER).await, ["app", "third"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

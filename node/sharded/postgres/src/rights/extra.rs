@@ -2,10 +2,14 @@
 //!
 //! Monitors are members of [`MONITOR_ROLE`], not of PostgreSQL's predefined roles. So a membership in those that `initSql`
 //! has granted is never revoked.
+//!
+//! An owner whose `database` changes keeps its tables there, and its membership in the first owner. What `alsoDatabases` has
+//! given must be taken back. So such a database has a [`MARK`], until it is an owner's own `database`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use postgres_protocol::escape::escape_identifier;
 use quartet_client::rights::{Access, MONITOR_ROLE};
 use tokio::task::JoinSet;
 
@@ -14,18 +18,29 @@ use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
 
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
+/// The comment on the role `owner:DATABASE`. No user can change it, and backups and moves carry it over.
+const MARK: &str = "alsoDatabases";
+/// A row, if the role `$1` has the comment `$2`.
+const HAS_COMMENT: &str =
+    "SELECT FROM pg_roles WHERE rolname = $1 AND shobj_description(oid, 'pg_authid') = $2";
 
 /// The memberships that are not among `$2`: in the role `$1`, and in the user's own level for another database.
 const REMOVED: &str = "SELECT name, format('REVOKE %I FROM %I', role, name) FROM (\
     SELECT pg_get_userbyid(member)::text, pg_get_userbyid(roleid)::text FROM pg_auth_members) AS held (name, role) \
     WHERE name !~ '^quartet ' AND name || ' ' || role <> ALL ($2::text[]) AND (role = $1 \
     OR EXISTS (SELECT FROM unnest($2) AS wanted WHERE starts_with(wanted, name || ' ' || substring(role FROM '^.*?:'))))";
-/// The owners `$1` of the databases `$2` who still act as another owner, although they share no database with it.
+/// The memberships that lead to one of the marked databases `$3`, in an owner with whom the member shares no database.
+/// The owners `$1` have the databases `$2`. Removed owners count too, as they may return. The users `$4` are not removed.
 const SEPARATED: &str = "WITH owners (name, database) AS (SELECT * FROM unnest($1::text[], $2::text[])) \
-    SELECT DISTINCT later.name, format('REVOKE %I FROM %I; ALTER ROLE %2$I IN DATABASE %I RESET role', main.name, later.name, datname) \
+    SELECT later, concat(format('REVOKE %I FROM %I', main, later), resets) \
+    FROM pg_auth_members JOIN pg_roles ON pg_roles.oid = member, \
+    LATERAL (SELECT rolname::text, pg_get_userbyid(roleid)::text) AS names (later, main), \
+    LATERAL (SELECT string_agg(format('; ALTER ROLE %I IN DATABASE %I RESET role', later, datname), '') \
     FROM pg_db_role_setting JOIN pg_database ON pg_database.oid = setdatabase \
-    JOIN owners AS later ON later.name = pg_get_userbyid(setrole) JOIN owners AS main ON 'role=' || main.name = ANY (setconfig) \
-    WHERE NOT EXISTS (SELECT FROM owners AS one JOIN owners AS other USING (database) WHERE (one.name, other.name) = (later.name, main.name))";
+    WHERE setrole = member AND 'role=' || main = ANY (setconfig)) AS settings (resets) \
+    WHERE main IN (SELECT name FROM owners WHERE database = ANY ($3::text[])) \
+    AND (later = ANY ($1) OR rolcanlogin AND resets IS NOT NULL AND later <> ALL ($4::text[])) \
+    AND NOT EXISTS (SELECT FROM owners AS one JOIN owners AS other USING (database) WHERE (one.name, other.name) = (later, main))";
 /// The statements that complete the role `$1`, and add those users `$2` who have a level and own none of the databases `$3`.
 const MISSING_MONITORS: &str = "SELECT format('GRANT %I TO %I', rolname, $1::text) FROM pg_roles \
     WHERE rolname IN ('pg_read_all_stats', 'pg_signal_backend') AND NOT pg_has_role($1::text::name, oid, 'MEMBER') \
@@ -55,14 +70,58 @@ fn monitors(inputs: &Inputs) -> Vec<String> {
     users.into_keys().collect()
 }
 
+/// Whether an owner has this database through `alsoDatabases`. An owner's first entry in the settings is its own `database`.
+fn is_further(inputs: &Inputs, database: &str) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut owners = inputs.settings.users.iter().filter(|user| !user.reads_only);
+    owners.any(|user| !seen.insert(&user.name) && user.database.as_deref() == Some(database))
+}
+
+/// Marks the databases that owners are about to get through `alsoDatabases`. Returns all that have the [`MARK`].
+pub(crate) async fn mark_databases(session: &Session, inputs: &Inputs) -> Result<Vec<String>, SqlError> {
+    let mut marked = Vec::new();
+    for database in &inputs.settings.databases {
+        let role = Access::Owner.role(&database.name);
+        if session.query_opt(HAS_COMMENT, &[&role, &MARK]).await?.is_none() {
+            if !is_further(inputs, &database.name) {
+                continue;
+            }
+            ensure_role(session, &role).await?;
+            session
+                .batch_execute(&format!("COMMENT ON ROLE {} IS '{MARK}'", escape_identifier(&role)))
+                .await?;
+        }
+        marked.push(database.name.clone());
+    }
+    Ok(marked)
+}
+
+/// Removes the [`MARK`] of a database that an owner has taken over, if it is that owner's own `database`.
+pub(crate) async fn unmark_if_own(
+    session: &Session,
+    inputs: &Inputs,
+    database: &str,
+) -> Result<(), SqlError> {
+    if !is_further(inputs, database) {
+        let role = escape_identifier(&Access::Owner.role(database));
+        session.batch_execute(&format!("COMMENT ON ROLE {role} IS NULL")).await?;
+    }
+    Ok(())
+}
+
 /// Takes `monitor` and databases from the users who no longer have them, and ends their sessions.
-pub(crate) async fn revoke_removed(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
+pub(crate) async fn revoke_removed(
+    session: &Session,
+    inputs: &Inputs,
+    marked: &[String],
+) -> Result<(), SqlError> {
+    let special: Vec<_> = inputs.special_users().into_keys().collect();
     let owners = inputs.settings.users.iter().filter(|user| !user.reads_only);
     let (names, databases): (Vec<_>, Vec<_>) =
         owners.filter_map(|user| Some((user.name.clone(), user.database.clone()?))).unzip();
 
     let mut changes = session.query(REMOVED, &[&MONITOR_ROLE, &memberships(inputs)]).await?;
-    changes.extend(session.query(SEPARATED, &[&names, &databases]).await?);
+    changes.extend(session.query(SEPARATED, &[&names, &databases, &marked, &special]).await?);
     for row in changes {
         let (name, revoke): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
         let affected: Vec<String> = session.query_one(AFFECTED, &[&vec![name]]).await?.try_get(0)?;

@@ -18,7 +18,7 @@ use quartet_client::rights::Access;
 use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
 pub(crate) use blockers::end_blockers;
-pub(crate) use extra::{Revocations, grant_monitors, revoke_removed};
+pub(crate) use extra::{Revocations, grant_monitors, mark_databases, revoke_removed, unmark_if_own};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -148,28 +148,14 @@ pub(crate) async fn apply_predefined_roles(session: &Session, inputs: &Inputs) -
     run_all(session, session.query(changes, &[&observers]).await?).await
 }
 
-/// Whether a database without owners needs the role of that level. It then keeps the objects, so that a former owner who is
-/// still a user loses them.
-pub(crate) async fn needs_owner_role(
-    session: &Session,
-    inputs: &Inputs,
-    database: &str,
-) -> Result<bool, SqlError> {
-    let mut holders: Vec<_> = inputs.passwords.keys().cloned().collect();
-    holders.push(Access::Owner.role(database));
-
-    let is_held = "SELECT FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
-        WHERE datname = $1 AND rolname = ANY ($2::text[]) AND NOT rolsuper";
-    Ok(session.query_opt(is_held, &[&database, &holders]).await?.is_some()
-        || !restricted(inputs, database).is_empty())
-}
-
 /// Gives the database and the objects of its previous owner to `owner`, and takes their earlier rights from users with a new level.
+/// `is_marked`: see [`mark_databases`]. The previous owners of such a database also lose their sessions and their role in it.
 pub(crate) async fn transfer(
     local: &Local,
     inputs: &Inputs,
     database: &str,
     owner: &str,
+    is_marked: bool,
 ) -> Result<(), SqlError> {
     let session = connect(local, database).await?;
     let with_privileges =
@@ -193,14 +179,15 @@ pub(crate) async fn transfer(
         let mut owners = inputs.settings.users.iter().filter(|user| !user.reads_only);
         owners.any(|user| user.name == name && user.database.as_deref() == Some(database))
     };
-    let others: Vec<_> = inputs.passwords.keys().filter(|name| !is_owner(name)).collect();
+    let others: Vec<_> = inputs.passwords.keys().filter(|name| is_marked && !is_owner(name)).collect();
     let leaving: Vec<String> = session.query_one(LEAVING, &[&others, &owner]).await?.try_get(0)?;
 
     changed.extend_from_slice(&newly_granted);
     let affected: Vec<String> = session.query_one(AFFECTED, &[&changed]).await?.try_get(0)?;
     let arguments = "SELECT set_config('quartet.owner', $1, false), set_config('quartet.lowered', $2::text[]::text, false), \
-        set_config('quartet.granted', $3::text[]::text, false), set_config('quartet.kept', $4::text[]::text, false)";
-    session.execute(arguments, &[&owner, &lowered, &newly_granted, &kept]).await?;
+        set_config('quartet.granted', $3::text[]::text, false), set_config('quartet.kept', $4::text[]::text, false), \
+        set_config('quartet.marked', $5::bool::text, false)";
+    session.execute(arguments, &[&owner, &lowered, &newly_granted, &kept, &is_marked]).await?;
 
     // The first time releases their locks.
     session.execute(END_SESSIONS_HERE, &[&affected, &leaving]).await?;

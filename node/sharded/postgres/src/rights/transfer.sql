@@ -6,6 +6,8 @@ DECLARE
     granted regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.granted')::text[]));
     -- The memberships that the settings give, such as those for a user's other databases, as `USER ROLE`.
     kept text[] := current_setting('quartet.kept');
+    -- Whether its owners have, or last had, this database through `alsoDatabases`.
+    is_marked bool := current_setting('quartet.marked');
     previous oid := (SELECT datdba FROM pg_database WHERE datname = current_database());
     were_owners regrole[] := ARRAY(SELECT role FROM unnest(granted) AS role WHERE pg_has_role(role, previous, 'MEMBER'));
     others text[];
@@ -42,7 +44,7 @@ BEGIN
         UNION SELECT format('ALTER ROLE %s IN DATABASE %I RESET role', setrole::regrole, datname)
         FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase
         WHERE datname = current_database() AND 'role=' || pg_get_userbyid(previous) = ANY (setconfig)
-            AND CASE WHEN setrole <> 0 THEN previous <> owner OR NOT pg_has_role(setrole, previous, 'MEMBER') END
+            AND CASE WHEN setrole <> 0 THEN is_marked AND previous <> owner OR NOT pg_has_role(setrole, previous, 'MEMBER') END
         UNION SELECT format('REVOKE ALL ON %s FROM %s CASCADE', object, refobjid::regrole)
         FROM pg_shdepend, pg_database, LATERAL (SELECT CASE
             WHEN (dbid, classid) = (oid, 'pg_class'::regclass) THEN objid::regclass::text
