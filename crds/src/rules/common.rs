@@ -3,7 +3,10 @@
 use serde_json::json;
 
 use super::Validator;
-use crate::{galera_cluster::GaleraCluster, storage_cluster::StorageCluster, sync_cluster::SyncCluster};
+use crate::{
+    galera_cluster::GaleraCluster, sharded_database::ShardedDatabase, storage_cluster::StorageCluster,
+    sync_cluster::SyncCluster,
+};
 
 const KINDS: [Validator; 3] =
     [Validator::of::<SyncCluster>(), Validator::of::<StorageCluster>(), Validator::of::<GaleraCluster>()];
@@ -139,6 +142,26 @@ fn a_month_of_backups_is_not_taken_for_a_minute() {
         }
         for period in ["1M", "6 M", "1M 12h"] {
             kind.refuses(&keep_for(period), "write 30d for a month");
+        }
+    }
+}
+
+#[test]
+fn further_databases_are_listed_and_a_monitor_is_no_owner() {
+    let spec = |mut user: serde_json::Value| {
+        (user["name"], user["database"]) = ("app".into(), "app".into());
+        json!({"databases": [{"name": "app"}, {"name": "test_app"}], "users": [user]})
+    };
+    for kind in [Validator::of::<GaleraCluster>(), Validator::of::<ShardedDatabase>()] {
+        kind.accepts(&spec(json!({"alsoDatabases": ["test_app"], "monitor": false})));
+        kind.refuses(
+            &spec(json!({"alsoDatabases": ["test_app", "other"]})),
+            "alsoDatabases must be one of databases",
+        );
+
+        kind.accepts(&spec(json!({"monitor": true, "access": "READONLY"})));
+        for owner in [json!({"monitor": true}), json!({"monitor": true, "access": "Owner"})] {
+            kind.refuses(&spec(owner), "monitor is not allowed for an owner");
         }
     }
 }

@@ -158,22 +158,7 @@ fn differences_can_be_accepted_after_creation() {
 }
 
 #[test]
-fn further_databases_are_listed_and_a_monitor_is_no_owner() {
-    let spec = |mut user: serde_json::Value| {
-        (user["name"], user["database"]) = ("app".into(), "app".into());
-        json!({"databases": [{"name": "app"}, {"name": "test_app"}], "users": [user]})
-    };
-    KIND.accepts(&spec(json!({"alsoDatabases": ["test_app"], "monitor": false})));
-    KIND.refuses(
-        &spec(json!({"alsoDatabases": ["test_app", "other"]})),
-        "alsoDatabases must be one of databases",
-    );
-
-    KIND.accepts(&spec(json!({"monitor": true, "access": "READONLY"})));
-    for owner in [json!({"monitor": true}), json!({"monitor": true, "access": "Owner"})] {
-        KIND.refuses(&spec(owner), "monitor is not allowed for an owner");
-    }
-
+fn further_databases_need_a_database() {
     let homeless =
         json!({"databases": [{"name": "app"}], "users": [{"name": "app", "alsoDatabases": ["app"]}]});
     KIND.refuses(&homeless, "alsoDatabases needs database");

@@ -100,7 +100,7 @@ pub(super) fn knex(database: &Database) {
     assert_result(database.node("knex", "main.js"), "ada 30 bob 10 20 1");
 }
 
-/// For PostgreSQL.
+/// Knex cancels statements that time out. The program runs only on PostgreSQL.
 pub(super) fn knex_cancel(database: &Database) {
     assert_result(database.node("knex", "cancel.js"), "KnexTimeoutError 0");
 }

@@ -22,7 +22,7 @@ pub(super) const PARTITIONS: &str = "With LIMIT or AUTO, members can keep this t
     First run ALTER TABLE ... PARTITION BY SYSTEM_TIME INTERVAL ... PARTITIONS n, without AUTO";
 const SESSION: &str = "SET NAMES utf8mb4, lock_wait_timeout = 5";
 const CLAUSE: &str = "\n PARTITION BY SYSTEM_TIME ";
-/// In the result of `SHOW CREATE TABLE`.
+/// The column of `SHOW CREATE TABLE` that has the table's definition.
 const DEFINITION_COLUMN: usize = 1;
 
 impl Unreplicated {
