@@ -1,16 +1,16 @@
-//! Runs a Lua script, each time in a new interpreter. `sandbox.lua` lists what a script can use.
+//! Runs a Lua script, each time in a new interpreter. `script/sandbox.lua` lists what a script can use.
 
+mod bytecode;
 #[cfg(test)]
 mod tests;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mlua::chunk::ChunkMode;
 use mlua::debug::HookTriggers;
-use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState};
 use sha1::{Digest, Sha1};
 
 use crate::command::{Command, Kind};
@@ -36,7 +36,7 @@ pub fn digest(source: &[u8]) -> String {
 
 /// Compiles the script without running it.
 pub fn check(source: &[u8]) -> Result<(), Reply> {
-    interpreter().and_then(|lua| compile(&lua, source).map(drop)).map_err(|error| failure(&error))
+    interpreter().and_then(|lua| bytecode::script(&lua, source).map(drop)).map_err(|error| failure(&error))
 }
 
 /// `began`: the start of the time limit. A script that exceeds a limit changes nothing. After any other error, the
@@ -54,8 +54,14 @@ pub(crate) fn run_and_trace(
 ) -> (Reply, bool) {
     let (key, slot) = key.unzip();
     let copy = RefCell::new(slot.as_deref().cloned().unwrap_or_default());
-    let run =
-        Rc::new(Run { key: key.cloned(), slot: copy, steps: Cell::new(0), began, miss: Cell::default() });
+    let run = Rc::new(Run {
+        key: key.cloned(),
+        slot: copy,
+        steps: Cell::new(0),
+        began,
+        miss: Cell::default(),
+        fatal: OnceCell::new(),
+    });
     match execute(&run, source, arguments) {
         Ok(reply) => {
             let Some((key, slot)) = key.zip(slot) else { return (reply, false) };
@@ -75,10 +81,15 @@ struct Run {
     steps: Cell<u32>,
     miss: Cell<Miss>,
     began: Instant,
+    /// An error that the script may not catch.
+    fatal: OnceCell<mlua::Error>,
 }
 
 impl Run {
     fn check(&self) -> mlua::Result<()> {
+        if let Some(error) = self.fatal.get() {
+            return Err(error.clone());
+        }
         if self.steps.get() > STEPS_MAX || self.began.elapsed() > TIME_MAX {
             let seconds = TIME_MAX.as_secs();
             return Err(mlua::Error::runtime(format!(
@@ -117,20 +128,16 @@ impl Run {
     }
 }
 
+/// It collects no garbage until the caller restarts that.
 fn interpreter() -> mlua::Result<Lua> {
-    let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
+    // When the first handle is dropped, it collects all garbage twice. That is cheapest while the interpreter is empty.
+    let first_handle = Lua::new_with(StdLib::NONE, LuaOptions::default())?;
+    let lua = first_handle.clone();
+    drop(first_handle);
+
+    lua.gc_stop();
     lua.set_memory_limit(MEMORY_BYTES_MAX)?;
     Ok(lua)
-}
-
-/// Lua does not verify bytecode, so only text is accepted.
-fn compile(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {
-    if source.len() > SOURCE_BYTES_MAX || source.first() == Some(&0x1b) {
-        return Err(mlua::Error::runtime(format!(
-            "a script must be text of at most {SOURCE_BYTES_MAX} bytes"
-        )));
-    }
-    lua.load(source).set_name("@user_script").set_mode(ChunkMode::Text).into_function()
 }
 
 fn execute(run: &Rc<Run>, source: &[u8], arguments: &[Bytes]) -> mlua::Result<Reply> {
@@ -143,13 +150,14 @@ fn execute(run: &Rc<Run>, source: &[u8], arguments: &[Bytes]) -> mlua::Result<Re
         }
         globals.raw_set(name, list)?;
     }
-    let script = compile(&lua, source)?;
+    let script = bytecode::script(&lua, source)?;
     script.set_environment(globals)?;
     let counted = Rc::clone(run);
     lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_PER_CHECK), move |_, _| {
         counted.steps.set(counted.steps.get().saturating_add(STEPS_PER_CHECK));
         counted.check().map(|()| VmState::Continue)
     })?;
+    lua.gc_restart();
     let (is_ok, value): (bool, Value) = call.call(script)?;
     match value {
         Value::Error(error) if !is_ok => Err(*error),
@@ -182,7 +190,29 @@ fn sandbox(lua: &Lua, run: &Rc<Run>) -> mlua::Result<(Function, Table)> {
     })?;
     let check = lua.create_function(move |_, ()| checking.check())?;
     let sha1hex = lua.create_function(|_, text: LuaString| Ok(digest(&text.as_bytes())))?;
-    lua.load(include_str!("sandbox.lua")).set_name("@sandbox").call((command, check, sha1hex))
+    let opening = Rc::clone(run);
+    let open = lua.create_function(move |lua, (name, helpers): (String, MultiValue)| {
+        open_library(lua, &name, helpers).inspect_err(|error| _ = opening.fatal.set(error.clone()))
+    })?;
+
+    let (call, of_strings, globals) = bytecode::SANDBOX.load(lua)?.call((command, check, sha1hex, open))?;
+    lua.set_type_metatable::<LuaString>(of_strings);
+    Ok((call, globals))
+}
+
+/// After an error, the library may be open without its limits. So the script must not continue.
+fn open_library(lua: &Lua, name: &str, helpers: MultiValue) -> mlua::Result<MultiValue> {
+    let (library, limits) = match name {
+        "string" => (StdLib::STRING, Some(&bytecode::STRING)),
+        "table" => (StdLib::TABLE, Some(&bytecode::TABLE)),
+        _ => (StdLib::MATH, None),
+    };
+
+    lua.load_std_libs(library)?;
+    match limits {
+        Some(limits) => limits.load(lua)?.call(helpers),
+        None => lua.globals().raw_get::<Table>(name)?.into_lua_multi(lua),
+    }
 }
 
 fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {

@@ -35,6 +35,20 @@ fn a_script_sees_nothing_of_lua_that_loads_code_or_reaches_the_system() {
 }
 
 #[test]
+fn a_script_runs_from_its_bytecode_as_from_its_source_and_keeps_nothing_between_calls() {
+    for source in [
+        "local seen = rawget(math, 'seen') math.seen, string.seen = 1, 1 return {seen == nil, 0.1 * 30, -0, '\\0'}",
+        "local missing\n\nreturn missing.field",
+        "return redis.call('incr')",
+        "return 1 +",
+    ] {
+        assert_eq!(eval(source), eval(source), "{source}");
+    }
+    let (error, _) = error("local missing\n\nreturn missing.field");
+    assert!(error.contains("user_script:3") && error.contains("'missing'"), "{error}");
+}
+
+#[test]
 fn a_script_that_exceeds_a_limit_changes_nothing() {
     for (source, limit) in [
         ("while true do end", "steps"),
@@ -45,6 +59,28 @@ fn a_script_that_exceeds_a_limit_changes_nothing() {
     ] {
         let (error, slot) = error(&format!("redis.call('set', KEYS[1], 1) {source}"));
         assert!(error.contains(limit) && slot.value.is_none(), "{source}: {error}");
+    }
+}
+
+#[test]
+fn no_error_while_a_library_opens_leaves_it_without_its_limits() {
+    let slow_pattern = "('a'):rep(30):find(('a*'):rep(20) .. 'b')";
+    for depth in 180..200 {
+        let nest = "local function nest(n) if n == 0 then return string.len('') end pcall(nest, n - 1) end";
+        let (reply, _) = eval(&format!(
+            "{nest} nest({depth}) return {{type(('').dump), (pcall(function() return {slow_pattern} end))}}"
+        ));
+        let is_limited = reply == Reply::array([Reply::bulk("nil"), Reply::NIL]);
+        assert!(is_limited || matches!(reply, Reply::Error(_)), "{depth}: {reply:?}");
+    }
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_number_reaches_a_command_with_all_its_digits(digits: i64, shift in 0..64, divisor in 1..4) {
+        let number = format!("({}) / {divisor}", digits >> shift);
+        let (reply, slot) = eval(&format!("redis.call('set', 'k', {number}) return ('%.17g'):format({number})"));
+        assert_eq!(reply, Reply::Bulk(slot.value.unwrap()));
     }
 }
 
