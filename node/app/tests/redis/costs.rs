@@ -1,5 +1,5 @@
-//! What commands cost between members: round trips and entries of the log for pipelines, and bytes for collections
-//! and for reads over a slow link.
+//! What commands cost between members: round trips and entries of the log for pipelines and scripts, and bytes for
+//! collections and for reads over a slow link.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -22,7 +22,11 @@ struct Client(BufReader<TcpStream>);
 
 impl Relayed {
     async fn start() -> Self {
-        let role = ["sync", "--partitions", "1", "--durable-keys", "durable:*"];
+        Self::with_options(&[]).await
+    }
+
+    async fn with_options(options: &[&str]) -> Self {
+        let role = [&["sync", "--partitions", "1", "--durable-keys", "durable:*"], options].concat();
         let mut cluster = Cluster::stopped(&role, MEMBERS, Founder::Peers);
         let mut arguments = cluster.members[0].command.get_args();
         let peers =
@@ -184,6 +188,67 @@ async fn each_command_of_a_pipeline_decides_its_own_durability_and_room() {
     cluster.all_ready().await;
     let reads = lines("GET released, GET was-durable, GET plain, GET kept, GET retaken");
     assert_eq!(Client::new(&cluster, 1).send(&reads), ["$-1", "$-1", "$-1", "2", "2"]);
+}
+
+/// Counts its call, and then does what its argument says. Tabs separate its words, because spaces separate arguments here.
+const COUNTING_SCRIPT: &str = "local\tn=redis.call('HINCRBY',KEYS[1],'n',1);\
+    if\tARGV[1]=='grow'\tthen\tredis.call('HSET',KEYS[1],n,('x'):rep(3000))\tend;\
+    if\tARGV[1]=='fail'\tthen\terror({err='FAILED:'..n})\tend;\
+    if\tARGV[1]=='exceed'\tthen\treturn\t('x'):rep(17*2^20)\tend;\
+    return\tn";
+
+#[tokio::test]
+async fn scripts_on_one_key_share_entries_and_each_keeps_its_limits_and_room() {
+    /// The counter keeps its number of digits, so that counting needs no room.
+    const FIRST: u64 = 1_000_000;
+    const CLIENTS: usize = 30;
+    let mut relayed = Relayed::with_options(&["--cache-max-bytes", "1Mi"]).await;
+    let seed = sized(1, fastrand::u64(..));
+    let mut rng = fastrand::Rng::with_seed(seed);
+    assert_eq!(relayed.remote_client().await.ask(&format!("HSET durable:h n {FIRST}")), ":1");
+    let mut clients: Vec<_> = (0..CLIENTS).map(|number| Client::new(&relayed.cluster, number)).collect();
+
+    let (mut counted, mut fields, mut refused) = (FIRST, 1, 0);
+    let entries_before = relayed.log_entries().await;
+    for _ in 0..sized(60, 600) {
+        let choices = ["count", "count", "count", "grow", "grow", "fail", "exceed", "command"];
+        let actions: Vec<_> = (0..CLIENTS).map(|_| rng.choice(choices).unwrap()).collect();
+        for (client, action) in clients.iter_mut().zip(&actions) {
+            client.write(&[match *action {
+                "command" => "HINCRBY durable:h n 1".to_owned(),
+                _ => format!("EVAL {COUNTING_SCRIPT} 1 durable:h {action}"),
+            }]);
+        }
+
+        let mut numbers = Vec::new();
+        for (client, action) in clients.iter_mut().zip(actions) {
+            let reply = client.read(1).remove(0);
+            match (action, reply.split_once(':')) {
+                ("exceed", _) => assert!(reply.contains("16 MiB"), "seed {seed}: {reply}"),
+                ("grow", _) if reply.starts_with("-OOM") => refused += 1,
+                ("fail", Some(("-FAILED", number))) | ("count" | "grow" | "command", Some(("", number))) => {
+                    numbers.push(number.parse::<u64>().unwrap());
+                    fields += u64::from(action == "grow");
+                }
+                _ => panic!("seed {seed}: {action} got {reply}"),
+            }
+        }
+        numbers.sort_unstable();
+        let expected: Vec<_> = (counted + 1..).take(numbers.len()).collect();
+        assert_eq!(numbers, expected, "seed {seed}");
+        counted += numbers.len() as u64;
+    }
+
+    // A refused script also takes an entry.
+    let entries = relayed.log_entries().await - entries_before;
+    println!("{} writes and {refused} refusals in {entries} entries", counted - FIRST);
+    assert!(refused > 0 && entries < counted - FIRST, "seed {seed}");
+
+    relayed.cluster.start_all();
+    relayed.cluster.all_ready().await;
+    let replies =
+        Client::new(&relayed.cluster, 0).send(&["HGET durable:h n".into(), "HLEN durable:h".into()]);
+    assert_eq!(replies, [counted.to_string(), format!(":{fields}")], "seed {seed}");
 }
 
 #[tokio::test]

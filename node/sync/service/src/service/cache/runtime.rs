@@ -9,6 +9,7 @@ mod locks;
 mod log;
 mod room;
 mod runs;
+mod sharing;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

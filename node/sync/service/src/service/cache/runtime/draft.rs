@@ -11,9 +11,8 @@ use quartet_redis::declared::Durability;
 use quartet_redis::durable::{Put, counted_bytes};
 use quartet_redis::operation::Slot;
 use quartet_redis::program::Program;
-use quartet_redis::purpose::{LOCK_BYTES_MAX, is_large_data};
+use quartet_redis::purpose::is_large_data;
 
-use super::jobs::{is_quick, program};
 use super::{Runtime, clock, large};
 use crate::service::redis::unix_ms;
 
@@ -35,11 +34,11 @@ pub(super) struct Ended {
 pub(super) struct Draft {
     before: Option<Whole>,
     /// The size of `before` in its stored form.
-    bytes_before: usize,
+    pub(super) bytes_before: usize,
     pub(super) slot: Slot,
     pub(super) answer: Bytes,
     /// See [`Done::shared`].
-    shared: Vec<Bytes>,
+    pub(super) shared: Vec<Bytes>,
     began: Duration,
     pub(super) declared: Option<Durability>,
     /// A script has created the key after reading that it was missing.
@@ -98,35 +97,13 @@ impl Runtime {
 }
 
 impl Draft {
-    fn write(mut self, task: &Task) -> Self {
+    pub(super) fn write(mut self, task: &Task) -> Self {
         if let Task::Write { value, ttl_ms } = task {
             self.slot.replace(value.clone());
             self.slot.ttl_ms = ttl_ms.map(|ttl_ms| i64::try_from(ttl_ms).unwrap_or(i64::MAX));
             self.slot.is_ttl_changed = true;
         }
         self
-    }
-
-    /// Adds the writes that wait, as long as they are quick and cannot change whether the key is durable. None if there
-    /// is no such write.
-    pub(super) fn with_next_tasks(&self, job: &Job) -> Option<Self> {
-        let mut last = Some(self).filter(|draft| draft.may_share_entry())?.clone();
-        let mut shared = Vec::new();
-        for task in job.next_tasks() {
-            let program = program(&task).filter(|it| it.demote.is_none() && is_quick(it, &last.slot));
-            let next = program.map(|program| last.clone().write(&task).run(&program));
-            let Some(next) = next.filter(Self::may_share_entry) else { break };
-
-            shared.push(next.answer.clone());
-            last = next;
-        }
-        (!shared.is_empty()).then(|| Self { answer: self.answer.clone(), shared, ..last })
-    }
-
-    fn may_share_entry(&self) -> bool {
-        const EDIT_BYTES_MAX: usize = 64 << 10;
-        let is_edited = self.slot.edit.as_ref().is_some_and(|edit| edit.bytes() <= EDIT_BYTES_MAX);
-        self.slot.value.is_some() && (is_edited || self.slot.value_bytes() <= LOCK_BYTES_MAX)
     }
 
     pub(super) fn run(mut self, program: &Program) -> Self {

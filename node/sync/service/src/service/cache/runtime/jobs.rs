@@ -70,7 +70,16 @@ impl Runtime {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let _turn = tokio::time::timeout(super::TIMEOUT / 2, self.0.computing.acquire()).await.ok()?;
+        self.compute_within(super::TIMEOUT / 2, work).await
+    }
+
+    /// None if the work has waited for so long without getting its turn.
+    pub(super) async fn compute_within<T: Send + 'static>(
+        &self,
+        wait_max: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let _turn = tokio::time::timeout(wait_max, self.0.computing.acquire()).await.ok()?;
         tokio::task::spawn_blocking(work).await.ok()
     }
 
@@ -133,7 +142,7 @@ impl Runtime {
         let value = draft.slot.judged_value();
         let is_preferred = !is_new || (program.may_fill && !is_short(value));
         let bytes_max = self.bytes_with_reserve(job.partition, &job.key, value, is_preferred);
-        if let Some(joined) = draft.with_next_tasks(job) {
+        if let Some(joined) = self.with_followers(job, program, &draft, bytes_max).await {
             match self.commit(job, joined, bytes_max).await {
                 // The first write may fit alone.
                 Err(Refusal::Full) => {}
