@@ -92,7 +92,19 @@ impl Cache {
 
     /// A faster [`Self::get`] without effects. None: call that.
     pub fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+        self.borrow_hit(now, key).cloned()
+    }
+
+    /// Like [`Self::hit`].
+    pub fn borrow_hit(&mut self, now: Duration, key: &str) -> Option<&Bytes> {
         self.lines.hit(now, key).or_else(|| self.home.hit(now, key))
+    }
+
+    /// Loads what a [hit](Self::hit) needs into the processor's cache. Called for several keys in a row, the waits for
+    /// memory overlap.
+    pub fn prepare_hit(&self, key: &str) {
+        let value = self.lines.peek(key).or_else(|| self.home.peek(key));
+        std::hint::black_box(value.and_then(|value| value.first().copied()));
     }
 
     /// The part of [`Self::deadline`] that [`Self::hit`] can change.

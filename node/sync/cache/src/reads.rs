@@ -2,7 +2,6 @@
 //! that are read most.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 /// How long reads are collected, unless a write to the same home takes them along.
@@ -27,8 +26,9 @@ impl UnreportedReads {
         }
         let report = self.reports.entry(partition).or_default();
         if report.len() < REPORT_BYTES {
-            // Writing to a string cannot fail.
-            let _ = write!(report, "{}:{key}", key.len());
+            push_number(report, key.len());
+            report.push(':');
+            report.push_str(key);
             self.due_at.get_or_insert(now + REPORT_AFTER);
         } else {
             self.due_at = Some(now);
@@ -42,6 +42,14 @@ impl UnreportedReads {
         self.due_at = self.due_at.filter(|_| !self.reports.is_empty());
         reports
     }
+}
+
+/// Several times as fast as `write!`.
+fn push_number(text: &mut String, number: usize) {
+    if number >= 10 {
+        push_number(text, number / 10);
+    }
+    text.push(char::from(b"0123456789"[number % 10]));
 }
 
 pub(crate) fn keys(mut report: &str) -> impl Iterator<Item = &str> {

@@ -3,6 +3,8 @@
 //! Text in database 0 is its own name, which HTTP uses too. Every other name is NUL, a letter for the space, and then
 //! `t` and the text, or `x` and the bytes in hexadecimal. Names are in the log: never change this.
 
+use std::borrow::Cow;
+
 use crate::Reply;
 
 pub const KEY_BYTES_MAX: usize = 1024;
@@ -21,11 +23,23 @@ pub fn name(space: u8, key: &[u8]) -> Result<String, Reply> {
     Ok(name)
 }
 
+/// Like [`name`], without a copy for text in database 0. None if the key is too long.
+pub fn borrowed_name(space: u8, key: &[u8]) -> Option<Cow<'_, str>> {
+    match str::from_utf8(key) {
+        Ok(text) if is_own_name(space, key) && key.len() <= KEY_BYTES_MAX => Some(text.into()),
+        _ => name(space, key).ok().map(Cow::Owned),
+    }
+}
+
+fn is_own_name(space: u8, text: &[u8]) -> bool {
+    space == 0 && text.first().is_some_and(|first| *first != 0)
+}
+
 /// Replaces the content of `name`.
 pub fn write_name(space: u8, key: &[u8], name: &mut String) {
     name.clear();
     let text = str::from_utf8(key).ok();
-    if space != 0 || text.is_none() || key.first().is_none_or(|first| *first == 0) {
+    if text.is_none() || !is_own_name(space, key) {
         name.extend(['\0', char::from(b'a' + space), if text.is_some() { 't' } else { 'x' }]);
     }
     match text {

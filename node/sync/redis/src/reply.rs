@@ -167,6 +167,12 @@ impl Reply {
             }
     }
 
+    pub fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+        header(b'$', bytes.len(), out);
+        out.extend_from_slice(bytes);
+        out.extend_from_slice(b"\r\n");
+    }
+
     pub fn write(&self, is_resp3: bool, out: &mut Vec<u8>) {
         match self.as_double() {
             Some(text) if is_resp3 => return line(b',', &String::from_utf8_lossy(text), out),
@@ -178,11 +184,7 @@ impl Reply {
             Self::Status(text) => line(b'+', text, out),
             Self::Error(text) => line(b'-', text, out),
             Self::Integer(number) => line(b':', &number.to_string(), out),
-            Self::Bulk(bytes) => {
-                header(b'$', bytes.len(), out);
-                out.extend_from_slice(bytes);
-                out.extend_from_slice(b"\r\n");
-            }
+            Self::Bulk(bytes) => Self::write_bulk(bytes, out),
             Self::Pairs(list) if is_resp3 => {
                 header(b'*', list.iter().count() / 2, out);
                 for (at, item) in list.iter().enumerate() {

@@ -81,10 +81,15 @@ impl Home {
         self.values.evictions
     }
 
-    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<&Bytes> {
         let partition = self.values.partition_of(key)?;
         self.leaderships.get(&partition).filter(|leadership| leadership.serves(now, key))?;
-        self.values.get(now, partition, key).map(|stored| stored.value.clone())
+        self.values.get(now, partition, key).map(|stored| &stored.value)
+    }
+
+    /// A value, which may have expired.
+    pub(crate) fn peek(&self, key: &str) -> Option<&Bytes> {
+        self.values.peek(key).map(|stored| &stored.value)
     }
 
     pub(crate) fn is_handing_over(&self, now: Duration) -> bool {

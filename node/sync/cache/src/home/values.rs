@@ -61,6 +61,10 @@ impl Values {
         self.partitions.iter().find(|(_, values)| values.peek(key).is_some()).map(|(partition, _)| *partition)
     }
 
+    pub(super) fn peek(&self, key: &str) -> Option<&Stored> {
+        self.partitions.values().find_map(|values| values.peek(key))
+    }
+
     /// Marks the value as used.
     pub(super) fn get(&mut self, now: Duration, partition: u32, key: &str) -> Option<&Stored> {
         let stored = self.partitions.get_mut(&partition)?.get_mut(key)?;

@@ -32,13 +32,18 @@ pub(super) struct Line {
 
 impl Lines {
     /// The value of a valid line that needs no renewal.
-    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<&Bytes> {
         let line = self.held.get_mut(key)?;
         self.reads.add(now, line.partition, key, &mut line.listed_in);
         let shared = self.shared_leases.get(&line.partition).zip(line.coverage);
         let is_fresh = now < line.renew_at.min(line.until)
             || shared.is_some_and(|(lease, coverage)| lease.is_fresh(now, line.term, coverage));
-        (is_fresh && Some(&line.term) >= self.cleared.get(&line.partition)).then(|| line.value.clone())
+        (is_fresh && Some(&line.term) >= self.cleared.get(&line.partition)).then_some(&line.value)
+    }
+
+    /// The value of a line, which may be invalid.
+    pub(crate) fn peek(&self, key: &str) -> Option<&Bytes> {
+        self.held.peek(key).map(|line| &line.value)
     }
 
     /// A valid line, and whether the caller must renew it.

@@ -143,6 +143,22 @@ impl Runtime {
         value
     }
 
+    /// Passes the [hits](Self::hit) of the first keys to `take`, until it returns false. Returns how many it has taken.
+    pub(in crate::service) fn hits(&self, keys: &[&str], mut take: impl FnMut(&[u8]) -> bool) -> usize {
+        let mut state = self.0.state();
+        let now = clock::now();
+        if keys.len() > 1 {
+            keys.iter().for_each(|key| state.cache.prepare_hit(key));
+        }
+
+        let is_taken = |key: &&&str| state.cache.borrow_hit(now, key).is_some_and(|value| take(value));
+        let taken = keys.iter().take_while(is_taken).count();
+
+        let due_at = state.cache.reads_due_at();
+        self.wake_by(&mut state, due_at);
+        taken
+    }
+
     /// Whether all members do. Waits for that a little, because a new cluster needs a moment.
     pub(in crate::service) async fn supports_updates(&self, partition: u32) -> bool {
         let deadline = clock::now() + TIMEOUT / 2;

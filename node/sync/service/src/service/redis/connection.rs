@@ -1,5 +1,6 @@
 //! One connection: executes its requests in order, and writes the replies to all that arrived together at once.
 
+mod hits;
 mod pipelined;
 
 use std::io;
@@ -163,24 +164,18 @@ impl Connection {
             }
             let input = &self.input[done..];
             match request::parse(input, arguments) {
-                Parsed::Complete(length) => {
+                Parsed::Complete(length) if arguments.is_empty() => {
                     done += length;
-                    let hit = match arguments.as_slice() {
-                        [] => continue,
-                        [name, key]
-                            if self.pipeline.is_empty()
-                                && input[name.clone()].eq_ignore_ascii_case(b"get") =>
-                        {
-                            self.session.hit(&input[key.clone()])
-                        }
-                        _ => None,
-                    };
-                    match hit {
-                        Some(reply) => self.reply(&reply),
-                        None => {
-                            if !self.take_request(service, done - length..done, arguments).await? {
-                                return Ok(None);
-                            }
+                    continue;
+                }
+                Parsed::Complete(length) => {
+                    let answered_bytes = self.answer_hits(done, length, arguments);
+                    if answered_bytes > 0 {
+                        done += answered_bytes;
+                    } else {
+                        done += length;
+                        if !self.take_request(service, done - length..done, arguments).await? {
+                            return Ok(None);
                         }
                     }
                 }

@@ -118,6 +118,14 @@ impl Pipeline {
 }
 
 impl Group {
+    /// None unless the group is one GET.
+    pub(super) fn key_of_only_get(&self) -> Option<&[u8]> {
+        match self.steps.as_slice() {
+            [step] if step.is("get") => Some(step.key()),
+            _ => None,
+        }
+    }
+
     fn has_room(&self) -> bool {
         self.steps.len() < GROUP_STEPS_MAX && self.bytes < GROUP_BYTES_MAX
     }

@@ -42,8 +42,6 @@ pub(super) struct Session {
     has_quit: bool,
     /// A command has failed or may still take effect. Those that were sent behind it must not overtake it.
     pub(super) is_interrupted: bool,
-    /// Reused, so that a hit allocates nothing.
-    key_name: String,
     /// Hits that are not in the metrics yet.
     hits: u64,
 }
@@ -90,7 +88,6 @@ impl Session {
             subscriber: None,
             has_quit: false,
             is_interrupted: false,
-            key_name: String::new(),
             hits: 0,
         }
     }
@@ -117,25 +114,37 @@ impl Session {
         self.access = self.access_with(self.login.as_ref());
     }
 
-    /// The reply to `GET`, if it is small and this member has it at hand.
-    pub(super) fn hit(&mut self, key: &[u8]) -> Option<Reply> {
-        if !self.is_logged_in()
-            || self.transaction.is_some()
-            || self.is_interrupted
-            || self.fills.is_open()
-            || self.subscriber.is_some()
-            || key.len() > key::KEY_BYTES_MAX
-        {
-            return None;
-        }
-        key::write_name(self.database, key, &mut self.key_name);
-        let value = self
-            .service
-            .cache
-            .hit(&self.key_name)
-            .filter(|value| value.len() <= SMALL_BYTES && !is_collection(value))?;
-        self.hits += 1;
-        Some(Reply::Bulk(value))
+    /// Writes the replies to the first of these GETs, as long as this member has small values for them at hand, and the
+    /// output is below `output_bytes_max`. Returns how many it has answered.
+    pub(super) fn write_hits(
+        &mut self,
+        keys: &[&[u8]],
+        output: &mut Vec<u8>,
+        output_bytes_max: usize,
+    ) -> usize {
+        let names: Vec<_> = keys.iter().map_while(|key| key::borrowed_name(self.database, key)).collect();
+        let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+        let write = |value: &[u8]| {
+            let is_answer =
+                output.len() < output_bytes_max && value.len() <= SMALL_BYTES && !is_collection(value);
+            if is_answer {
+                Reply::write_bulk(value, output);
+            }
+            is_answer
+        };
+
+        let answered = self.service.cache.hits(&names, write);
+        self.hits += answered as u64;
+        answered
+    }
+
+    /// Whether a GET needs nothing but its value now. Check it before [`Self::write_hits`].
+    pub(super) fn takes_hits(&self) -> bool {
+        self.is_logged_in()
+            && self.transaction.is_none()
+            && !self.is_interrupted
+            && !self.fills.is_open()
+            && self.subscriber.is_none()
     }
 
     pub(super) fn count_hits(&mut self) {

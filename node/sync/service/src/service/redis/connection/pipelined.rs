@@ -72,6 +72,12 @@ impl Connection {
                 fetched_until = next + self.fetch_reads(service, rest).await;
             }
 
+            if let answered @ 1.. = self.answer_groups_of_hits(rest) {
+                next += answered;
+                self.flush_if_due().await?;
+                continue;
+            }
+
             let may_run = next >= alone_until && !self.session.is_interrupted;
             match may_run.then(|| pipeline::first_run(service, rest)).flatten() {
                 Some((partition, length)) if !self.must_try_home(&rest[..length]) => {
@@ -163,9 +169,14 @@ impl Connection {
                     self.execute_alone(arguments).await;
                 }
             }
-            if self.output.len() >= OWN_BYTES || self.has_late_replies() {
-                self.flush().await?;
-            }
+            self.flush_if_due().await?;
+        }
+        Ok(())
+    }
+
+    async fn flush_if_due(&mut self) -> io::Result<()> {
+        if self.output.len() >= OWN_BYTES || self.has_late_replies() {
+            self.flush().await?;
         }
         Ok(())
     }
