@@ -53,7 +53,8 @@ async fn check(
     }
 }
 
-fn refusal(security: &Security, audience: Audience, request: &Request) -> Option<Response> {
+/// The answer to a request that may not pass the [`guard`].
+pub fn refusal(security: &Security, audience: Audience, request: &Request) -> Option<Response> {
     let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
     let forbidden = |code, why| Refusal::new(StatusCode::FORBIDDEN, code, why, false).into_response();
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);

@@ -3,18 +3,18 @@
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::ConnectInfo;
-use axum::{Router, middleware};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use quartet_security::{Port, Security, Stream};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
 use tokio::io::AsyncRead;
@@ -98,7 +98,8 @@ impl Server {
 
     fn with_timeouts(listener: Bounded, router: Router, timeouts: Timeouts) -> Self {
         let (finish, finishing) = watch::channel(false);
-        let router = router.layer(middleware::from_fn_with_state(timeouts, timeouts::with_body));
+        // Turns handlers into services now, instead of for each request.
+        let router = router.with_state(());
         let task = tokio::spawn(serve(listener, router, timeouts, finishing));
         Self { finish, task }
     }
@@ -168,14 +169,14 @@ async fn connection(
         Ok(stream) => stream,
         Err(error) => return tracing::debug!(%error, %from, "no handshake"),
     };
-    let router = TowerToHyperService::new(router);
     let hangup = Hangup::default();
     let closed = Arc::clone(&hangup.0);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(ConnectInfo(from));
         request.extensions_mut().insert(peer);
         request.extensions_mut().insert(hangup.clone());
-        router.call(request)
+        let answer = timeouts::with_body(timeouts, request, router.clone());
+        async { Ok::<_, Infallible>(answer.await) }
     });
     let ended = {
         let serving = http1::Builder::new()

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use hyper::body::{Frame, SizeHint};
+use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
+use tower::Service;
 
 use crate::Refusal;
 
@@ -38,14 +39,20 @@ impl Timeouts {
 /// Slower than any network connection that is used for files.
 const BYTES_PER_SECOND: u32 = 1 << 10;
 
-/// Middleware of every route. If the body did not arrive in time, the client gets this error, whatever the route returns.
-pub(crate) async fn with_body(State(timeouts): State<Timeouts>, request: Request, next: Next) -> Response {
+/// Passes a request to its route. If the body did not arrive in time, the client gets this error, whatever the route returns.
+///
+/// This is not a layer of the router, because each layer clones all layers inside it for each request.
+pub(crate) async fn with_body(
+    timeouts: Timeouts,
+    request: Request<Incoming>,
+    mut router: Router,
+) -> Response {
     let late = Arc::new(AtomicBool::new(false));
     let timed = |inner| {
         let (left, most) = (timeouts.body, timeouts.body);
         Body::new(TimedBody { inner, left, most, waits: None, late: Arc::clone(&late) })
     };
-    let response = next.run(request.map(timed)).await;
+    let Ok(response) = router.call(request.map(timed)).await;
     if !late.load(Ordering::Relaxed) {
         return response;
     }
@@ -58,7 +65,7 @@ pub(crate) async fn with_body(State(timeouts): State<Timeouts>, request: Request
 
 /// A body with a timeout.
 struct TimedBody {
-    inner: Body,
+    inner: Incoming,
     left: Duration,
     most: Duration,
     waits: Option<(Instant, Pin<Box<Sleep>>)>,
@@ -85,7 +92,7 @@ impl HttpBody for TimedBody {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
             let bytes = data.map_or(0, |data| u32::try_from(data.len()).unwrap_or(u32::MAX));
             this.left = this.most.min(this.left + Duration::from_secs(1) * bytes / BYTES_PER_SECOND);
-            return Poll::Ready(frame);
+            return Poll::Ready(frame.map(|frame| frame.map_err(axum::Error::new)));
         }
         let left = this.left;
         let (_, end) = this.waits.get_or_insert_with(|| (Instant::now(), Box::pin(tokio::time::sleep(left))));

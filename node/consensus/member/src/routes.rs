@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
 use quartet_security::Security;
-use quartet_serve::access::{Audience, guard};
+use quartet_serve::access::{self, Audience};
 use quartet_serve::{Refusal, routes};
 use tower::ServiceExt;
 
@@ -36,14 +36,10 @@ impl Served {
 
     pub(crate) fn router(self: &Arc<Self>) -> Router {
         let common = common().with_state(Arc::clone(self));
-        let all = self.measured(routes::only(common.merge(Arc::clone(&self.role).routes())));
-        let all = guard(all, &self.security, Audience::Clients);
-        match Arc::clone(&self.role).signed_routes(&self.security) {
-            Some(signed) => {
-                all.layer(middleware::from_fn_with_state(self.measured(routes::only(signed)), divert))
-            }
-            None => all,
-        }
+        let all = routes::only(common.merge(Arc::clone(&self.role).routes()));
+        let signed = Arc::clone(&self.role).signed_routes(&self.security);
+        let signed = signed.map(|signed| self.measured(routes::only(signed)));
+        all.layer(middleware::from_fn_with_state((Arc::clone(self), signed), admit))
     }
 
     pub(crate) fn measured(self: &Arc<Self>, router: Router) -> Router {
@@ -51,12 +47,20 @@ impl Served {
     }
 }
 
-/// See [`Role::signed_routes`].
-async fn divert(State(signed): State<Router>, request: Request, next: Next) -> Response {
-    if request.headers().contains_key("x-amz-target") {
-        signed.oneshot(request).await.into_response()
-    } else {
-        next.run(request).await
+/// Diverts a [signed request](Role::signed_routes), and checks and measures any other. It is one layer, because each layer
+/// clones all layers inside it for each request.
+async fn admit(
+    State((served, signed)): State<(Arc<Served>, Option<Router>)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if let Some(signed) = signed.filter(|_| request.headers().contains_key("x-amz-target")) {
+        return signed.oneshot(request).await.into_response();
+    }
+
+    match access::refusal(&served.security, Audience::Clients, &request) {
+        Some(refusal) => refusal,
+        None => traffic::measure(State(served), request, next).await,
     }
 }
 

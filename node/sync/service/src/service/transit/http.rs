@@ -94,9 +94,7 @@ impl AsRef<[u8]> for Piece {
 impl Transit {
     /// Limits the requests of a route to `bytes_max`, and makes them wait for memory.
     pub(in crate::service) fn limit(self: &Arc<Self>, route: ServiceRoute, bytes_max: usize) -> ServiceRoute {
-        route
-            .layer::<_, Infallible>(body::limit(bytes_max))
-            .layer(from_fn_with_state((Arc::clone(self), bytes_max), in_turn))
+        route.layer(from_fn_with_state((Arc::clone(self), bytes_max), in_turn))
     }
 }
 
@@ -105,7 +103,10 @@ async fn in_turn(
     request: Request,
     next: Next,
 ) -> Result<Response, Refusal> {
-    let (mut share, (parts, body)) = (transit.share(), request.into_parts());
+    let (mut parts, body) = request.into_parts();
+    parts.extensions.insert(body::limit(bytes_max).0);
+
+    let mut share = transit.share();
     let body = share.receive(body, bytes_max).await?;
     Ok(next.run(Request::from_parts(parts, body.into())).await)
 }
