@@ -26,7 +26,7 @@ use crate::machine::tools::{self, Need};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-/// A client that writes large objects overwrites so many in turn, so that the disk does not fill.
+/// A client that writes large objects with signed payloads overwrites so many in turn, so that the disk does not fill.
 const LARGE_OBJECTS: u64 = 2;
 /// Takes the place of the body's hash in a signature.
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
@@ -162,15 +162,15 @@ impl Peer for Side<'_> {
 
     async fn client(&self, number: usize) -> Result<Client> {
         let mut s3 = S3::open(self.store.s3[number % self.store.s3.len()], &self.store.security).await?;
-        let is_large = self.body.bytes.len() > 1 << 20;
+        let overwrites = self.body.bytes.len() > 1 << 20 && self.body.sha256 != UNSIGNED;
         let path =
-            if is_large { format!("/bench/large-{number}") } else { format!("/bench/{}", Uuid::new_v4()) };
+            if overwrites { format!("/bench/large-{number}") } else { format!("/bench/{}", Uuid::new_v4()) };
         let mut get = None;
         if self.method == "GET" {
             s3.ask("PUT", &path, &self.body.varied()).await?;
             get = Some(s3.head("GET", &path, &Body::of(Vec::new())));
         }
-        let objects = if is_large { LARGE_OBJECTS } else { u64::MAX };
+        let objects = if overwrites { LARGE_OBJECTS } else { u64::MAX };
         Ok(Client { s3, get, path, objects, done: 0, body: Arc::clone(&self.body) })
     }
 
@@ -178,11 +178,14 @@ impl Peer for Side<'_> {
         self.store.cpu_seconds()
     }
 
-    /// No hash proves that an unsigned body has arrived, so each client's first object is read back.
+    /// No hash proves that an unsigned body has arrived, so each client writes one more object and reads it back.
     async fn measure(&self, clients: usize, length: Length) -> Result<Run> {
         let run = rates::run(self, clients, length).await?;
         for number in (0..clients).filter(|_| self.body.sha256 == UNSIGNED) {
-            let Client { mut s3, path, .. } = self.client(number).await?;
+            let mut client = self.client(number).await?;
+            rates::Client::operate(&mut client).await?;
+
+            let Client { mut s3, path, .. } = client;
             let read = s3.ask("GET", &format!("{path}-1"), &Body::of(Vec::new())).await?;
             ensure!(self.body.is_varied_to(&read), "{path}-1 differs from what was written");
         }
