@@ -1,6 +1,7 @@
 //! One member of the cache: its lines, and its part as the home of keys.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -262,6 +263,28 @@ impl Cache {
     /// Keys of a partition whose values this member has as their home.
     pub fn stored_keys(&self, now: Duration, partition: u32) -> impl Iterator<Item = &str> {
         self.home.stored_keys(now, partition)
+    }
+
+    /// Keeps the [stored keys](Self::stored_keys) with these positions sorted for a few seconds, instead of earlier ones.
+    pub fn sort_keys(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        positions: Range<u64>,
+        position: fn(&str) -> u64,
+    ) {
+        self.home.sort_keys(now, partition, positions, position);
+    }
+
+    /// The stored keys by position, from `from` to the end of the [sorted](Self::sort_keys) positions, and that end.
+    /// None if `from` is not one of them.
+    pub fn sorted_keys(
+        &self,
+        now: Duration,
+        partition: u32,
+        from: u64,
+    ) -> Option<(impl Iterator<Item = (u64, &str)>, u64)> {
+        self.home.sorted_keys(now, partition, from)
     }
 
     /// Keys of a partition that may be in lines, even if the home has evicted them.

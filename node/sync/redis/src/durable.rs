@@ -3,19 +3,23 @@
 //! Only the home of the keys writes them. It first *opens* a new epoch, and commands of other epochs are refused. So a
 //! late command of an earlier home cannot change a value that the new home has read. Never reuse a tag.
 
+mod entries;
 mod keys;
 mod prefix;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::collection::Edit;
 use keys::Kept;
 pub use keys::Keys;
+pub use snapshot::Snapshot;
 pub use usage::Usage;
 
 /// Memory of a key, besides its value and two copies of its name.
@@ -120,32 +124,12 @@ pub enum Verdict {
     Full = 2,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Snapshot {
-    #[prost(uint64, tag = "1")]
-    epoch: u64,
-    #[prost(uint64, tag = "2")]
-    revision: u64,
-    #[prost(btree_map = "string, message", tag = "3")]
-    entries: BTreeMap<String, Entry>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct Entry {
-    #[prost(bytes = "bytes", tag = "1")]
-    value: Bytes,
-    #[prost(uint64, tag = "2")]
-    revision: u64,
-    #[prost(uint64, optional, tag = "3")]
-    expires_at: Option<u64>,
-}
-
 #[derive(Debug, Default)]
 pub struct Table {
     epoch: u64,
     revision: u64,
     keys: Keys,
-    expiring: BTreeSet<(u64, String)>,
+    expiring: BTreeSet<(u64, Arc<str>)>,
     /// See [`Self::build_structures`].
     has_structures: bool,
     /// See [`Self::structure_bytes`].
@@ -162,27 +146,6 @@ impl Writes {
 }
 
 impl Table {
-    pub fn restored(Snapshot { epoch, revision, entries }: Snapshot) -> Self {
-        let mut table = Self { epoch, revision, ..Self::default() };
-        for (name, Entry { value, revision, expires_at }) in entries {
-            table.insert(
-                name,
-                Kept { value: Bytes::copy_from_slice(&value), large: None, revision, expires_at },
-            );
-        }
-        table
-    }
-
-    pub fn snapshot(&self) -> Snapshot {
-        let entry = |kept: &Kept| Entry {
-            value: kept.stored_value(),
-            revision: kept.revision,
-            expires_at: kept.expires_at,
-        };
-        let entries = self.keys.entries().iter().map(|(name, kept)| (name.clone(), entry(kept))).collect();
-        Snapshot { epoch: self.epoch, revision: self.revision, entries }
-    }
-
     /// From now on, large collections are structures. Queries then answer with heads, which earlier versions do not know.
     pub fn build_structures(&mut self) {
         self.has_structures = true;
@@ -302,13 +265,13 @@ impl Table {
     }
 
     fn store(&mut self, now: u64, put: Put, edit: Option<&Edit>) {
-        let before = self.remove(&put.name);
+        let before = self.keys.entries().get(&put.name).cloned();
         let earlier_expiry = before.as_ref().and_then(|kept| kept.expires_at);
         let after = match edit {
             Some(edit) => before.and_then(|kept| kept.edited(edit)),
             None => put.value.map(|value| Kept { value: value.into(), ..Kept::default() }),
         };
-        let Some(mut kept) = after else { return };
+        let Some(mut kept) = after else { return self.remove(&put.name) };
 
         if self.has_structures {
             kept.build_structure();
@@ -318,7 +281,7 @@ impl Table {
         // Replicated time is rounded down. One more, so that a key never expires early.
         let expires_at = put.ttl_ms.map(|ttl_ms| now.saturating_add(ttl_ms).saturating_add(1));
         kept.expires_at = if put.keeps_ttl { earlier_expiry } else { expires_at };
-        self.insert(put.name, kept);
+        self.insert(&put.name, kept);
     }
 
     /// An edit is judged by the value before it.
@@ -350,21 +313,34 @@ impl Table {
         after.saturating_sub(before)
     }
 
-    fn insert(&mut self, name: String, kept: Kept) {
+    /// Replaces a key in one step, so that other threads never miss it.
+    fn insert(&mut self, name: &str, mut kept: Kept) {
+        kept.build_record(name);
+        let (name, replaced) = self.keys.entries().insert(name, kept.clone());
+        if let Some(replaced) = replaced {
+            self.uncount(Arc::clone(&name), &replaced);
+        }
+
         self.keys.usage().count(&name, kept.judged_value(), kept.bytes(), u64::saturating_add);
         self.structure_bytes += kept.structure_bytes();
-        self.expiring.extend(kept.expires_at.map(|at| (at, name.clone())));
-        self.keys.entries().insert(name, kept);
+        if let Some(at) = kept.expires_at {
+            self.expiring.insert((at, name));
+        }
     }
 
-    fn remove(&mut self, name: &str) -> Option<Kept> {
-        let kept = self.keys.entries().remove(name)?;
-        self.keys.usage().count(name, kept.judged_value(), kept.bytes(), u64::saturating_sub);
+    fn remove(&mut self, name: &str) {
+        let removed = self.keys.entries().remove(name);
+        if let Some((name, kept)) = removed {
+            self.uncount(name, &kept);
+        }
+    }
+
+    fn uncount(&mut self, name: Arc<str>, kept: &Kept) {
+        self.keys.usage().count(&name, kept.judged_value(), kept.bytes(), u64::saturating_sub);
         self.structure_bytes -= kept.structure_bytes();
         if let Some(at) = kept.expires_at {
-            self.expiring.remove(&(at, name.to_owned()));
+            self.expiring.remove(&(at, name));
         }
-        Some(kept)
     }
 }
 

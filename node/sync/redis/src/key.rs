@@ -49,10 +49,25 @@ pub fn write_name(space: u8, key: &[u8], name: &mut String) {
 }
 
 pub fn is_in(space: u8, name: &str) -> bool {
+    space_of(name) == Some(space)
+}
+
+pub(crate) fn space_of(name: &str) -> Option<u8> {
     match name.as_bytes() {
-        [0, rest @ ..] => rest.first() == Some(&(b'a' + space)),
-        _ => space == 0,
+        [0, rest @ ..] => rest.first()?.checked_sub(b'a'),
+        _ => Some(0),
     }
+}
+
+/// Each name of the space that [`may_begin_with`] the prefix begins with one of these. None unless the prefix is plain text.
+pub(crate) fn beginnings(space: u8, prefix: &[u8]) -> Option<Vec<String>> {
+    let text = str::from_utf8(prefix).ok().filter(|text| !text.is_empty() && !text.starts_with('\0'))?;
+    let letter = char::from(b'a' + space);
+    let mut beginnings = vec![format!("\0{letter}t{text}"), format!("\0{letter}x")];
+    if space == 0 {
+        beginnings.push(text.to_owned());
+    }
+    Some(beginnings)
 }
 
 /// Always true for a key that is not text.

@@ -1,18 +1,19 @@
 //! What a member sends to the home of a key, as protobuf. Never reuse a tag.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod scan;
+
 use std::time::Instant;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::{Step, lowercase};
 use crate::operation::{Slot, number};
 use crate::{List, REPLY_BYTES_MAX, Reply, key, script};
+pub(crate) use scan::{PAGE_KEYS, POSITIONS};
+pub use scan::{Page, Scan};
 
 /// A position in a partition has so many bits. With the partition, a cursor fits JavaScript's numbers.
 pub const POSITION_BITS: u32 = 46;
-const PAGE_KEYS: usize = 2048;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Program {
@@ -47,35 +48,6 @@ pub struct Demote {
 pub struct Oversize {
     #[prost(uint64, tag = "2")]
     pub reply_bytes: u64,
-}
-
-/// Lists names of a partition in the order of their hashes, so that other changes do not move them.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Scan {
-    #[prost(uint32, tag = "1")]
-    pub space: u32,
-    #[prost(uint64, tag = "2")]
-    pub from: u64,
-    /// Also keys that the home has evicted, but other members may still have.
-    #[prost(bool, tag = "3")]
-    pub with_lent: bool,
-    /// Keys that begin otherwise may be left out. Homes of older versions ignore this field and the next one.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub prefix: Bytes,
-    /// Asks for [`Page::count`] instead of names.
-    #[prost(bool, tag = "5")]
-    pub counts: bool,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Page {
-    #[prost(string, repeated, tag = "1")]
-    pub names: Vec<String>,
-    #[prost(uint64, optional, tag = "2")]
-    pub next: Option<u64>,
-    /// The number of keys that are not in `names`.
-    #[prost(uint64, tag = "3")]
-    pub count: u64,
 }
 
 impl Program {
@@ -146,45 +118,4 @@ impl Filter {
 
 pub fn cursor(text: &[u8]) -> Result<u64, Reply> {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or_else(|| Reply::error("invalid cursor"))
-}
-
-impl Scan {
-    pub fn page<'a>(&self, names: impl Iterator<Item = &'a str>) -> Page {
-        let space = u8::try_from(self.space).unwrap_or(u8::MAX).min(key::SCRIPTS);
-        let (mut first, mut next) = (BTreeMap::<u64, BTreeSet<&str>>::new(), None);
-        let names = names.filter(|name| key::is_in(space, name) && key::may_begin_with(name, &self.prefix));
-        if self.counts {
-            return Page { count: names.count() as u64, ..Page::default() };
-        }
-        for name in names {
-            let position = xxh3_64(name.as_bytes()) >> (64 - POSITION_BITS);
-            if position >= self.from && next.is_none_or(|next| position < next) {
-                first.entry(position).or_default().insert(name);
-                if first.len() > PAGE_KEYS {
-                    next = first.pop_last().map(|(position, _)| position);
-                }
-            }
-        }
-        Page { names: first.into_values().flatten().map(str::to_owned).collect(), next, count: 0 }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pages_have_each_name_that_stays_once() {
-        let names: Vec<String> = (0..3 * PAGE_KEYS).map(|number| number.to_string()).collect();
-        let (mut from, mut found, mut pages) = (Some(0), Vec::new(), 0);
-        while let Some(position) = from {
-            let passing: Vec<String> = (0..500).map(|number| format!("-{pages}-{number}")).collect();
-            let all = passing.iter().chain(&names).chain(&names[..100]).map(String::as_str);
-            let page = Scan { from: position, ..Scan::default() }.page(all);
-            found.extend(page.names.iter().filter_map(|name| name.parse::<usize>().ok()));
-            (from, pages) = (page.next, pages + 1);
-        }
-        found.sort_unstable();
-        assert_eq!((found, pages), ((0..names.len()).collect(), 4));
-    }
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use quartet_queue as queue;
 use quartet_raft::{Index, LogTime};
 use quartet_redis::durable;
@@ -138,10 +139,24 @@ struct Snapshot {
 
 impl Snapshot {
     const VERSION_MAX: u32 = LEVEL + 1;
+    /// The tag of the last field.
+    const DURABLE_TAG: u32 = 40;
 
     /// The lowest version that has this level, so that older members can read the snapshot until the level is raised.
     fn version(level: u32) -> u32 {
         level.saturating_add(1)
+    }
+
+    /// Appends the field with the durable keys, which are already encoded.
+    fn append_durable(snapshot: &mut Pieces, durable: Vec<Bytes>) {
+        let mut head = Vec::<u8>::new();
+        encode_key(Self::DURABLE_TAG, WireType::LengthDelimited, &mut head);
+        encode_varint(durable.iter().map(Bytes::len).sum::<usize>() as u64, &mut head);
+
+        snapshot.push(head.into());
+        for piece in durable {
+            snapshot.push(piece);
+        }
     }
 }
 
@@ -362,8 +377,13 @@ impl StateMachine for Partition {
         let level = self.level;
         let queue = (level > 0).then(|| self.queues.snapshot());
         let lock = Some(self.locks.snapshot());
-        let durable = (level >= DURABLE_LEVEL).then(|| self.durable.snapshot());
-        Pieces::encoded(&Snapshot { version: Snapshot::version(level), lock, queue, level, durable })
+        let others = Snapshot { version: Snapshot::version(level), lock, queue, level, durable: None };
+
+        let mut snapshot = Pieces::encoded(&others);
+        if level >= DURABLE_LEVEL {
+            Snapshot::append_durable(&mut snapshot, self.durable.encoded_snapshot());
+        }
+        snapshot
     }
 
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {

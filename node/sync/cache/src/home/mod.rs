@@ -6,8 +6,10 @@ mod handed_over;
 mod idempotency;
 mod leadership;
 mod values;
+mod window;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -144,6 +146,25 @@ impl Home {
 
     pub(crate) fn stored_keys(&self, now: Duration, partition: u32) -> impl Iterator<Item = &str> {
         self.values.keys(now, partition)
+    }
+
+    pub(crate) fn sort_keys(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        positions: Range<u64>,
+        position: fn(&str) -> u64,
+    ) {
+        self.values.sort_keys(now, partition, positions, position);
+    }
+
+    pub(crate) fn sorted_keys(
+        &self,
+        now: Duration,
+        partition: u32,
+        from: u64,
+    ) -> Option<(impl Iterator<Item = (u64, &str)>, u64)> {
+        self.values.sorted_keys(now, partition, from)
     }
 
     pub(crate) fn lent_keys(&self, partition: u32) -> impl Iterator<Item = &str> {

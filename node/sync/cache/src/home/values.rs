@@ -4,10 +4,12 @@
 //! use is evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::window::Window;
 use crate::job::{IsDeclared, IsDurable};
 use crate::lru::Lru;
 use crate::micros;
@@ -18,6 +20,8 @@ pub(super) struct Values {
     partitions: BTreeMap<u32, Lru<Stored>>,
     bytes_max: usize,
     expiring: BTreeSet<(Duration, String)>,
+    /// By partition.
+    windows: BTreeMap<u32, Window>,
     pub(super) is_durable: Option<IsDurable>,
     pub(super) is_declared: Option<IsDeclared>,
     pub(super) evictions: u64,
@@ -57,6 +61,32 @@ impl Values {
         all.filter(move |(_, stored)| stored.is_alive(now)).map(|(key, _)| key)
     }
 
+    pub(super) fn sort_keys(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        positions: Range<u64>,
+        position: fn(&str) -> u64,
+    ) {
+        self.windows.remove(&partition);
+        let keys = self.partitions.get(&partition).into_iter().flat_map(Lru::iter).map(|(key, _)| key);
+        self.windows.insert(partition, Window::new(now, keys, positions, position));
+    }
+
+    pub(super) fn sorted_keys(
+        &self,
+        now: Duration,
+        partition: u32,
+        from: u64,
+    ) -> Option<(impl Iterator<Item = (u64, &str)>, u64)> {
+        let window = self.windows.get(&partition).filter(|window| window.positions.contains(&from))?;
+        let values = self.partitions.get(&partition);
+        let is_stored = move |key: &str| {
+            values.and_then(|values| values.peek(key)).is_some_and(|stored| stored.is_alive(now))
+        };
+        Some((window.keys_from(from).filter(move |(_, key)| is_stored(key)), window.positions.end))
+    }
+
     pub(super) fn partition_of(&self, key: &str) -> Option<u32> {
         self.partitions.iter().find(|(_, values)| values.peek(key).is_some()).map(|(partition, _)| *partition)
     }
@@ -83,6 +113,14 @@ impl Values {
         }
         let bytes = stored.bytes();
         values.insert(key, stored, bytes);
+
+        if let Some(window) = self.windows.get_mut(&partition) {
+            window.add(key);
+            // No limit counts its memory, and it keeps the keys that were removed.
+            if window.len() > values.len() / 2 {
+                self.windows.remove(&partition);
+            }
+        }
         self.limit(self.bytes_max);
     }
 
@@ -106,17 +144,20 @@ impl Values {
 
     /// Removes the values of a partition, and returns them with the least recently used first.
     pub(super) fn take(&mut self, partition: u32) -> Vec<(String, Stored)> {
+        self.windows.remove(&partition);
         let mut values = self.partitions.remove(&partition);
         let values = std::iter::from_fn(|| values.as_mut()?.pop_oldest());
         values.inspect(|(key, stored)| self.cancel_expiry(key, stored)).collect()
     }
 
     pub(super) fn next_expiry(&self) -> Option<Duration> {
-        self.expiring.first().map(|(at, _)| *at)
+        let windows = self.windows.values().map(|window| window.expires_at);
+        windows.chain(self.expiring.first().map(|(at, _)| *at)).min()
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        while self.next_expiry().is_some_and(|at| at <= now)
+        self.windows.retain(|_, window| now < window.expires_at);
+        while self.expiring.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, key)) = self.expiring.pop_first()
         {
             self.partitions.values_mut().find_map(|values| values.remove(&key));

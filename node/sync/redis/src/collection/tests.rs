@@ -133,6 +133,7 @@ proptest! {
             restored.apply_writes(0, writes.clone());
             prop_assert_eq!(table.apply_writes(0, writes).verdict(), Verdict::Done);
             prop_assert!(restored.snapshot() == table.snapshot());
+            prop_assert!(table.encoded_snapshot().concat() == table.snapshot().encode_to_vec());
             prop_assert_eq!((restored.bytes(), restored.structure_bytes()), (table.bytes(), table.structure_bytes()));
 
             let answer = table.query(0, "key");

@@ -1,17 +1,18 @@
 //! The keys of a [table](super::Table) with their values. Other threads can read them.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use super::entries::Entries;
 use super::{Usage, counted_bytes, prefix};
 use crate::collection::{Edit, Elements, MARK_BYTES, SMALL_BYTES_MAX, is_collection};
+use crate::program::{Page, Scan};
 use crate::purpose::{LARGE_VALUE, is_large_data};
 
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
-    entries: Arc<Mutex<BTreeMap<String, Kept>>>,
+    entries: Arc<Mutex<Entries>>,
     usage: Arc<Mutex<Usage>>,
 }
 
@@ -19,23 +20,41 @@ pub struct Keys {
 pub(super) struct Kept {
     /// With `large`, its head.
     pub(super) value: Bytes,
-    pub(super) large: Option<Elements>,
+    /// The key as a snapshot has it. `value` is a part of this buffer. Empty with `large`.
+    pub(super) record: Bytes,
+    pub(super) large: Option<Arc<Elements>>,
     pub(super) revision: u64,
     pub(super) expires_at: Option<u64>,
 }
 
 impl Keys {
     pub fn contains(&self, name: &str) -> bool {
-        self.entries().contains_key(name)
+        self.entries().get(name).is_some()
     }
 
     /// The large collection that the key has at this revision. No pair is copied.
     pub fn large(&self, name: &str, revision: u64) -> Option<Elements> {
-        self.entries().get(name).filter(|kept| kept.revision == revision)?.large.clone()
+        self.entries().get(name).filter(|kept| kept.revision == revision)?.large.as_deref().cloned()
     }
 
     pub fn with_names<T>(&self, read: impl FnOnce(Vec<&str>) -> T) -> T {
-        read(self.entries().keys().map(String::as_str).collect())
+        read(self.entries().iter().map(|(name, _)| name).collect())
+    }
+
+    /// What [`Scan::page`] gives for all names, without going through them for each page.
+    pub fn page(&self, scan: &Scan) -> Page {
+        if scan.counts {
+            return Page { count: self.count_with(scan, std::iter::empty()), ..Page::default() };
+        }
+        let names = self.entries().names_for(scan);
+        scan.page(names.iter().map(|name| &**name))
+    }
+
+    /// How many names the scan includes, of these keys and of those `others` that are not among them.
+    pub fn count_with<'a>(&self, scan: &Scan, others: impl Iterator<Item = &'a str>) -> u64 {
+        let entries = self.entries();
+        let others = others.filter(|name| scan.includes(name) && entries.get(name).is_none());
+        entries.count(scan) + others.count() as u64
     }
 
     /// Names of the largest keys that cannot be locks.
@@ -44,7 +63,7 @@ impl Keys {
         let mut data: Vec<_> =
             entries.iter().filter(|(name, kept)| is_large_data(name, kept.judged_value())).collect();
         data.sort_unstable_by_key(|(_, kept)| kept.bytes());
-        data.into_iter().rev().take(count).map(|(name, _)| name.clone()).collect()
+        data.into_iter().rev().take(count).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// A pattern for the keys that use the most room.
@@ -64,7 +83,7 @@ impl Keys {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
+    pub(super) fn entries(&self) -> MutexGuard<'_, Entries> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -76,7 +95,7 @@ impl Kept {
 
     /// The size of the stored form.
     pub(super) fn bytes(&self) -> usize {
-        self.large.as_ref().map_or(self.value.len(), Elements::bytes)
+        self.large.as_deref().map_or(self.value.len(), Elements::bytes)
     }
 
     /// The memory beyond [`Self::bytes`].
@@ -85,7 +104,7 @@ impl Kept {
     }
 
     pub(super) fn stored_value(&self) -> Bytes {
-        self.large.as_ref().map_or_else(|| self.value.clone(), Elements::encode)
+        self.large.as_deref().map_or_else(|| self.value.clone(), Elements::encode)
     }
 
     pub(super) fn judged_value(&self) -> &[u8] {
@@ -98,7 +117,8 @@ impl Kept {
             && let Some(large) = Elements::decode(&self.value)
         {
             self.value = large.head();
-            self.large = Some(large);
+            self.record = Bytes::new();
+            self.large = Some(Arc::new(large));
         }
     }
 
@@ -111,13 +131,13 @@ impl Kept {
     pub(super) fn edited(&self, edit: &Edit) -> Option<Self> {
         let elements = Some(self.elements()?.edited(edit)).filter(|elements| elements.len() > 0)?;
         Some(if elements.is_large() {
-            Self { value: elements.head(), large: Some(elements), ..*self }
+            Self { value: elements.head(), record: Bytes::new(), large: Some(Arc::new(elements)), ..*self }
         } else {
-            Self { value: elements.encode(), large: None, ..*self }
+            Self { value: elements.encode(), record: Bytes::new(), large: None, ..*self }
         })
     }
 
     fn elements(&self) -> Option<Elements> {
-        self.large.clone().or_else(|| Elements::decode(&self.value))
+        self.large.as_deref().cloned().or_else(|| Elements::decode(&self.value))
     }
 }

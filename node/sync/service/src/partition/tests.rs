@@ -1,5 +1,8 @@
 //! Tests of the log and snapshots across versions.
 
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
 use quartet_redis::collection::Edit;
 use quartet_redis::command::Step;
 use quartet_redis::operation::Slot;
@@ -172,4 +175,69 @@ fn a_snapshot_of_version_1_can_be_restored() {
     assert!(
         partition.restore(vec![8, 6].into()).unwrap_err().to_string().contains("version 6 is not supported")
     );
+}
+
+/// The whole state as one message, encoded by prost.
+fn plain_snapshot(partition: &Partition) -> Vec<u8> {
+    let snapshot = Snapshot {
+        version: Snapshot::version(partition.level),
+        lock: Some(partition.locks.snapshot()),
+        queue: Some(partition.queues.snapshot()),
+        level: partition.level,
+        durable: Some(partition.durable.snapshot()),
+    };
+    snapshot.encode_to_vec()
+}
+
+proptest! {
+    #[test]
+    fn a_snapshot_is_plain_protobuf_and_later_commands_do_not_change_it(
+        level in DURABLE_LEVEL..=LEVEL,
+        steps in vec(("[ab]{0,2}", option::of(vec(any::<u8>(), 0..200)), 0..12_usize, option::of(0..300_u64)), 0..30),
+    ) {
+        let mut partition = Partition::at_level(level);
+        let mut snapshots = vec![(partition.snapshot(), plain_snapshot(&partition))];
+        for (index, (name, value, repeats, ttl_ms)) in (1..).zip(steps) {
+            partition.durable.advance(10 * index);
+            let value = value.map(|value| [b"v".to_vec(), value].concat().repeat(repeats));
+            let durable::Answer { epoch, revision, .. } = partition.durable.query(0, &name);
+            let put = durable::Put {
+                epoch, name: name.clone(), revision, value: value.clone(), ttl_ms, keeps_ttl: false, bytes_max: u64::MAX,
+            };
+            for (open, put) in [(None, Some(put)), (Some(epoch), None)] {
+                apply(&mut partition, index, command::Kind::Durable(durable::Command { open, put }));
+            }
+            prop_assert_eq!(partition.durable.query(0, &name).value, value.unwrap_or_default());
+            snapshots.push((partition.snapshot(), plain_snapshot(&partition)));
+        }
+
+        for (snapshot, expected) in snapshots {
+            let mut restored = Partition::default();
+            restored.restore(snapshot.clone()).unwrap();
+            prop_assert_eq!(&snapshot.joined(), &expected);
+            prop_assert_eq!(&restored.snapshot().joined(), &expected);
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_shares_durable_values_and_a_restored_value_does_not_keep_the_snapshot() {
+    let mut partition = Partition::at_level(LEVEL);
+    let put = durable::Put {
+        name: "k".into(),
+        value: Some(vec![7; 500]),
+        bytes_max: 1000,
+        ..durable::Put::default()
+    };
+    apply(&mut partition, 1, command::Kind::Durable(durable::Command { open: None, put: Some(put) }));
+    let snapshot = partition.snapshot();
+    let is_in_snapshot = |partition: &Partition| {
+        let value = partition.durable.query(0, "k").value;
+        snapshot.iter().any(|piece| piece.as_ptr_range().contains(&value.as_ptr()))
+    };
+
+    let mut restored = Partition::default();
+    restored.restore(snapshot.clone()).unwrap();
+    assert!(is_in_snapshot(&partition));
+    assert!(!is_in_snapshot(&restored));
 }

@@ -13,7 +13,7 @@ use quartet_redis::declared::Durability;
 use quartet_redis::durable::Put;
 use quartet_redis::multi_key::{RESTORE, RESTORE_NEW};
 use quartet_redis::operation::Slot;
-use quartet_redis::program::{Program, Scan};
+use quartet_redis::program::{Page, Program, Scan};
 use quartet_redis::purpose::is_short;
 use quartet_redis::{List, Reply, script};
 
@@ -171,17 +171,27 @@ impl Runtime {
     }
 
     /// None while the durable keys are not known.
-    fn scan(&self, cache: &Cache, partition: u32, scan: &Scan) -> Option<Bytes> {
-        let page = self.0.log.keys(partition)?.with_names(|durable| {
-            let lent = cache.lent_keys(partition).take_while(|_| scan.with_lent);
-            let cached = cache.stored_keys(clock::now(), partition).chain(lent);
-            scan.page(
-                durable
-                    .iter()
-                    .copied()
-                    .chain(cached.filter(|name| !scan.counts || durable.binary_search(name).is_err())),
-            )
-        });
+    fn scan(&self, cache: &mut Cache, partition: u32, scan: &Scan) -> Option<Bytes> {
+        let durable = self.0.log.keys(partition)?;
+        let now = clock::now();
+        let lent = cache.lent_keys(partition).take_while(|_| scan.with_lent);
+        if scan.counts {
+            let count = durable.count_with(scan, cache.stored_keys(now, partition).chain(lent));
+            return Some(Page { count, ..Page::default() }.encode_to_vec().into());
+        }
+
+        let known = scan.merge(&durable.page(scan), lent);
+        let from_window = cache
+            .sorted_keys(now, partition, scan.from)
+            .and_then(|(window, end)| scan.merge_window(&known, window, end));
+        if let Some(page) = from_window {
+            return Some(page.encode_to_vec().into());
+        }
+
+        let page = scan.merge(&known, cache.stored_keys(now, partition));
+        if let Some(positions) = scan.window_after(&page) {
+            cache.sort_keys(now, partition, positions, Scan::position);
+        }
         Some(page.encode_to_vec().into())
     }
 }

@@ -1,0 +1,84 @@
+//! The snapshot of a [`Table`].
+//!
+//! Snapshots are taken on the thread of Raft. So each key is encoded when it is written, and keeps its value inside that
+//! *record*. A snapshot shares the records.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::{Kept, Table};
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    epoch: u64,
+    #[prost(uint64, tag = "2")]
+    revision: u64,
+    #[prost(btree_map = "string, message", tag = "3")]
+    entries: BTreeMap<String, Entry>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Entry {
+    #[prost(bytes = "bytes", tag = "1")]
+    value: Bytes,
+    #[prost(uint64, tag = "2")]
+    revision: u64,
+    #[prost(uint64, optional, tag = "3")]
+    expires_at: Option<u64>,
+}
+
+impl Table {
+    pub fn restored(Snapshot { epoch, revision, entries }: Snapshot) -> Self {
+        let mut table = Self { epoch, revision, ..Self::default() };
+        for (name, Entry { value, revision, expires_at }) in entries {
+            table.insert(&name, Kept { value, revision, expires_at, ..Kept::default() });
+        }
+        table
+    }
+
+    pub fn snapshot(&self) -> Snapshot {
+        let entries =
+            self.keys.entries().iter().map(|(name, kept)| (name.to_owned(), kept.entry())).collect();
+        Snapshot { epoch: self.epoch, revision: self.revision, entries }
+    }
+
+    /// The encoding of [`Self::snapshot`], in pieces. Only large collections are copied.
+    pub fn encoded_snapshot(&self) -> Vec<Bytes> {
+        let head = Snapshot { epoch: self.epoch, revision: self.revision, entries: BTreeMap::new() };
+        let mut pieces = vec![Bytes::from(head.encode_to_vec())];
+
+        let entries = self.keys.entries();
+        let records = entries
+            .iter()
+            .map(|(name, kept)| if kept.large.is_some() { kept.encode(name) } else { kept.record.clone() });
+        pieces.extend(records);
+        pieces
+    }
+}
+
+impl Kept {
+    /// Copies the value into the record. So it keeps no entry of the log and no snapshot in memory.
+    pub(super) fn build_record(&mut self, name: &str) {
+        if self.large.is_some() {
+            return;
+        }
+        self.record = self.encode(name);
+
+        let after_value = Entry { value: Bytes::new(), revision: self.revision, expires_at: self.expires_at };
+        let end = self.record.len() - after_value.encoded_len();
+        self.value = self.record.slice(end - self.value.len()..end);
+    }
+
+    /// Protobuf omits the numbers that are 0, and encodes a map as one field for each entry.
+    fn encode(&self, name: &str) -> Bytes {
+        let entries = BTreeMap::from([(name.to_owned(), self.entry())]);
+        Snapshot { epoch: 0, revision: 0, entries }.encode_to_vec().into()
+    }
+
+    fn entry(&self) -> Entry {
+        Entry { value: self.stored_value(), revision: self.revision, expires_at: self.expires_at }
+    }
+}
