@@ -1,7 +1,15 @@
 //! Executes commands key by key: a single one, or a MULTI without keys. All steps of one key take effect together.
 //!
-//! Until all members support [transactions](super::transaction), it executes every MULTI. If that returns to a key after
-//! another one, it locks all its keys, and other clients see them only before or after it.
+//! A command passes this file from the top:
+//!
+//! 1. `add` splits it into steps, and collects the steps by key.
+//! 2. `finish` calls `execute`, and `execute_in_order` decides which keys are sent at the same time.
+//! 3. `execute_together` holds memory for their replies, and sends them with [`attempt`].
+//! 4. `execute` combines the replies of the steps into the reply of the command.
+//!
+//! Until all members support [transactions](super::transaction), a batch also executes every MULTI. See [`locked`].
+
+mod locked;
 
 use std::collections::{HashMap, VecDeque};
 
@@ -10,9 +18,7 @@ use quartet_redis::command::{Combine, Command, Kind, Step};
 use quartet_redis::operation::check_size;
 use quartet_redis::{REPLY_BYTES_MAX, Reply, key};
 
-use super::cache::{
-    Attempt, Work, attempt, fetch_copies, full, is_interruption, is_read, skipped, unavailable,
-};
+use super::cache::{Attempt, Work, attempt, fetch_copies, full, is_interruption, is_read, skipped};
 use super::memory::Memory;
 use super::scripts::{Call, Scripts};
 use super::{database, multi_key};
@@ -31,17 +37,37 @@ pub(super) struct Batch<'a> {
     /// The error for all further keys, which must not overtake the one that has failed.
     failure: Option<Reply>,
     is_transaction: bool,
-    /// The name of each key, and its steps.
-    groups: Vec<(String, Vec<Step>)>,
-    group_of: HashMap<String, usize>,
+    /// The keys that are not executed yet, in the order of their first use.
+    keys: Vec<KeySteps>,
+    /// The position of each name in `keys`.
+    position_of: HashMap<String, usize>,
+    /// One for each command that is not in `replies` yet.
     planned: Vec<Planned>,
     replies: Vec<Reply>,
 }
 
+/// A key's name in the cache, and its steps in the order sent.
+struct KeySteps {
+    name: String,
+    steps: Vec<Step>,
+}
+
+/// Where the reply of a command comes from.
 enum Planned {
     Done(Reply),
-    /// The group of each step.
-    Steps(Vec<usize>, Combine),
+    Steps {
+        /// For each step, the position of its key in [`Batch::keys`].
+        positions: Vec<usize>,
+        combine: Combine,
+    },
+}
+
+/// A key that has no replies yet.
+struct OpenKey {
+    /// Its position among the keys that are executed together.
+    at: usize,
+    /// The memory for its replies, in bytes.
+    room: usize,
 }
 
 impl<'a> Batch<'a> {
@@ -51,25 +77,20 @@ impl<'a> Batch<'a> {
         is_transaction: bool,
         may_fill: bool,
     ) -> Self {
-        let (groups, planned, replies) = (Vec::new(), Vec::new(), Vec::new());
         Self {
             service,
             memory: Memory::new(share),
             may_fill,
             failure: None,
             is_transaction,
-            groups,
-            group_of: HashMap::new(),
-            planned,
-            replies,
+            keys: Vec::new(),
+            position_of: HashMap::new(),
+            planned: Vec::new(),
+            replies: Vec::new(),
         }
     }
 
-    pub(super) async fn add_reply(&mut self, reply: Reply) {
-        let reply = self.keep(reply).await;
-        self.planned.push(Planned::Done(reply));
-    }
-
+    /// Adds one command. A command on keys is only split into steps here, and executed later.
     pub(super) async fn add(
         &mut self,
         database: u8,
@@ -88,8 +109,10 @@ impl<'a> Batch<'a> {
                 command.split(arguments).and_then(|(steps, combine)| self.add_steps(database, steps, combine))
             }
         };
+
         if let Err(error) = added {
-            if is_interruption(&error) || error == full() {
+            let stops_later_commands = is_interruption(&error) || error == full();
+            if stops_later_commands {
                 self.execute().await;
                 self.failure.get_or_insert_with(skipped);
             }
@@ -97,10 +120,191 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// One reply for each command.
+    /// Adds a command whose reply is already known.
+    pub(super) async fn add_reply(&mut self, reply: Reply) {
+        let reply = self.keep(reply).await;
+        self.planned.push(Planned::Done(reply));
+    }
+
+    /// Adds all steps of a command, or none if a key or an argument is invalid.
+    fn add_steps(&mut self, database: u8, steps: Vec<Step>, combine: Combine) -> Result<(), Reply> {
+        let names: Vec<_> =
+            steps.iter().map(|step| key::name(database, step.key())).collect::<Result<_, _>>()?;
+        let bytes_max = self.service.cache.value_bytes_max();
+        for argument in steps.iter().flat_map(|step| &step.arguments) {
+            check_size(argument, bytes_max)?;
+        }
+
+        let mut positions = Vec::with_capacity(steps.len());
+        for (name, step) in names.into_iter().zip(steps) {
+            let position = *self.position_of.entry(name).or_insert_with_key(|name| {
+                self.keys.push(KeySteps { name: name.clone(), steps: Vec::new() });
+                self.keys.len() - 1
+            });
+            self.keys[position].steps.push(step);
+            positions.push(position);
+        }
+        self.planned.push(Planned::Steps { positions, combine });
+        Ok(())
+    }
+
+    /// Executes what is left, and returns one reply for each command.
     pub(super) async fn finish(mut self) -> Vec<Reply> {
         self.execute().await;
         self.replies
+    }
+
+    /// Executes the planned commands, and appends their replies to `replies`.
+    async fn execute(&mut self) {
+        self.position_of.clear();
+        let keys = std::mem::take(&mut self.keys);
+        let uses = self.key_of_each_step();
+
+        let returns_to_a_key = self.is_transaction && !uses.is_sorted();
+        let replies_by_key = if returns_to_a_key {
+            self.execute_locked(&keys, &uses).await
+        } else {
+            self.execute_in_order(&keys).await
+        };
+        self.combine_replies(replies_by_key);
+    }
+
+    /// The positions of the keys that the planned steps use, in the order sent.
+    fn key_of_each_step(&self) -> Vec<usize> {
+        let mut uses = Vec::new();
+        for planned in &self.planned {
+            if let Planned::Steps { positions, .. } = planned {
+                uses.extend_from_slice(positions);
+            }
+        }
+        uses
+    }
+
+    /// Returns the replies of each key. Only the writes of a single command take effect in any order.
+    async fn execute_in_order(&mut self, keys: &[KeySteps]) -> Vec<Vec<Reply>> {
+        let mut replies = Vec::with_capacity(keys.len());
+        for chunk in keys.chunks(KEYS_AT_ONCE) {
+            let reads_several_keys = chunk.len() > 1 && chunk.iter().all(KeySteps::only_reads);
+            if reads_several_keys && self.failure.is_none() {
+                let names = chunk.iter().map(|key| key.name.as_str()).collect();
+                fetch_copies(self.service, names, self.memory.share).await;
+            }
+
+            let at_once = if self.is_transaction || reads_several_keys { 1 } else { KEYS_AT_ONCE };
+            for together in chunk.chunks(at_once) {
+                replies.extend(self.execute_together(together, None).await);
+            }
+        }
+        replies
+    }
+
+    /// Sends the keys at the same time, and returns the replies of each.
+    ///
+    /// The first round expects small replies, and is usually the only one. A key whose replies are larger had no effect.
+    /// A later round sends it again, with memory for them.
+    async fn execute_together(&mut self, keys: &[KeySteps], locked: Option<&LockedKeys>) -> Vec<Vec<Reply>> {
+        let has_plenty = self.memory.try_hold(keys.len() * SMALL_BYTES);
+        let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
+        let mut open: VecDeque<_> = (0..keys.len()).map(|at| OpenKey { at, room }).collect();
+        let mut replies = vec![Vec::new(); keys.len()];
+
+        while !open.is_empty() {
+            let round = take_round(&mut open);
+            if self.failure.is_none() {
+                let bytes: usize = round.iter().map(|key| key.room).sum();
+                self.failure = self.memory.hold(bytes).await.err().map(Reply::from);
+            }
+
+            let attempts = match &self.failure {
+                None => {
+                    let works: Vec<_> = round.iter().map(|key| keys[key.at].work(key.room, locked)).collect();
+                    attempt(self.service, &works, self.may_fill).await
+                }
+                Some(error) => round.iter().map(|_| Err(error.clone())).collect(),
+            };
+
+            for (OpenKey { at, .. }, result) in round.into_iter().zip(attempts) {
+                match result {
+                    Ok(Attempt::Done(done)) => {
+                        for reply in done {
+                            replies[at].push(self.keep(reply).await);
+                        }
+                    }
+                    Ok(Attempt::TooLarge(bytes)) => open.push_back(OpenKey { at, room: with_margin(bytes) }),
+                    Err(error) => {
+                        let stops_later_keys = self.is_transaction || is_interruption(&error);
+                        if stops_later_keys {
+                            self.failure.get_or_insert_with(skipped);
+                        }
+                        replies[at] = vec![error; keys[at].steps.len()];
+                    }
+                }
+            }
+        }
+        replies
+    }
+
+    /// Counts the memory of the reply, or replaces it with an error.
+    async fn keep(&mut self, reply: Reply) -> Reply {
+        let has_waited_in_vain = self.failure == Some(NoMemory.into());
+        let kept =
+            if has_waited_in_vain { self.memory.try_keep(reply) } else { self.memory.keep(reply).await };
+        kept.unwrap_or_else(|NoMemory| {
+            self.failure = Some(NoMemory.into());
+            Reply::unknown()
+        })
+    }
+
+    /// Gives each planned command its reply. Each of its steps takes the next reply of its key.
+    fn combine_replies(&mut self, replies_by_key: Vec<Vec<Reply>>) {
+        let mut remaining: Vec<_> = replies_by_key.into_iter().map(Vec::into_iter).collect();
+        self.replies.extend(self.planned.drain(..).map(|planned| match planned {
+            Planned::Done(reply) => reply,
+            Planned::Steps { positions, combine } => {
+                let next_reply = |position: usize| remaining[position].next().unwrap_or_else(Reply::unknown);
+                combine.apply(positions.into_iter().map(next_reply).collect())
+            }
+        }));
+    }
+}
+
+impl KeySteps {
+    fn only_reads(&self) -> bool {
+        self.steps.iter().all(is_read)
+    }
+
+    fn work<'a>(&'a self, room: usize, locked: Option<&'a LockedKeys>) -> Work<'a> {
+        Work { name: &self.name, steps: &self.steps, room, locked }
+    }
+}
+
+/// Takes the first keys, until their room reaches [`REPLY_BYTES_MAX`].
+fn take_round(open: &mut VecDeque<OpenKey>) -> Vec<OpenKey> {
+    let mut round = Vec::new();
+    let mut bytes = 0;
+    while let Some(key) = open.pop_front_if(|_| bytes < REPLY_BYTES_MAX) {
+        bytes += key.room;
+        round.push(key);
+    }
+    round
+}
+
+/// The other kinds of commands. They are executed while they are added, except for a script with a key.
+impl Batch<'_> {
+    async fn add_script(
+        &mut self,
+        database: u8,
+        scripts: &mut Scripts,
+        command: &Command,
+        arguments: &[Bytes],
+    ) -> Result<(), Reply> {
+        match scripts.prepare(&mut self.memory, command, arguments).await? {
+            Call::Step(step) => self.add_steps(database, vec![step], Combine::First),
+            Call::Done(reply) => {
+                self.add_reply(reply).await;
+                Ok(())
+            }
+        }
     }
 
     async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
@@ -122,6 +326,7 @@ impl<'a> Batch<'a> {
     async fn add_for_channels(&mut self, command: Step) -> Result<(), Reply> {
         channels::check(&command)?;
         self.execute_earlier().await?;
+
         if command.is("pubsub") && command.key().eq_ignore_ascii_case(b"channels") {
             self.memory.hold(channels::LIST_BYTES_MAX).await?;
         }
@@ -130,160 +335,9 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    fn add_steps(&mut self, database: u8, steps: Vec<Step>, combine: Combine) -> Result<(), Reply> {
-        let names: Vec<_> =
-            steps.iter().map(|step| key::name(database, step.key())).collect::<Result<_, _>>()?;
-        let bytes_max = self.service.cache.value_bytes_max();
-        steps.iter().flat_map(|step| &step.arguments).try_for_each(|it| check_size(it, bytes_max))?;
-        let mut groups = Vec::with_capacity(steps.len());
-        for (name, step) in names.into_iter().zip(steps) {
-            let group = *self.group_of.entry(name).or_insert_with_key(|name| {
-                self.groups.push((name.clone(), Vec::new()));
-                self.groups.len() - 1
-            });
-            self.groups[group].1.push(step);
-            groups.push(group);
-        }
-        self.planned.push(Planned::Steps(groups, combine));
-        Ok(())
-    }
-
-    async fn add_script(
-        &mut self,
-        database: u8,
-        scripts: &mut Scripts,
-        command: &Command,
-        arguments: &[Bytes],
-    ) -> Result<(), Reply> {
-        match scripts.prepare(&mut self.memory, command, arguments).await? {
-            Call::Step(step) => self.add_steps(database, vec![step], Combine::First),
-            Call::Done(reply) => {
-                self.add_reply(reply).await;
-                Ok(())
-            }
-        }
-    }
-
     /// Executes the commands so far. Fails if the next one must not run.
     async fn execute_earlier(&mut self) -> Result<(), Reply> {
         self.execute().await;
         self.failure.clone().map_or(Ok(()), Err)
-    }
-
-    async fn execute(&mut self) {
-        self.group_of.clear();
-        let (keys, mut uses) = (std::mem::take(&mut self.groups), Vec::new());
-        for planned in &self.planned {
-            if let Planned::Steps(groups, _) = planned {
-                uses.extend_from_slice(groups);
-            }
-        }
-        let replies = if self.is_transaction && !uses.is_sorted() {
-            self.execute_locked(&keys, &uses).await
-        } else {
-            self.execute_in_order(&keys).await
-        };
-        let mut groups: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
-        self.replies.extend(self.planned.drain(..).map(|planned| match planned {
-            Planned::Done(reply) => reply,
-            Planned::Steps(steps, combine) => combine.apply(
-                steps.into_iter().map(|group| groups[group].next().unwrap_or_else(Reply::unknown)).collect(),
-            ),
-        }));
-    }
-
-    /// Only the writes of a single command take effect in any order.
-    async fn execute_in_order(&mut self, keys: &[(String, Vec<Step>)]) -> Vec<Vec<Reply>> {
-        let mut replies = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(KEYS_AT_ONCE) {
-            let only_reads = keys.len() > 1 && keys.iter().all(|(_, steps)| steps.iter().all(is_read));
-            if only_reads && self.failure.is_none() {
-                let names = keys.iter().map(|(name, _)| name.as_str()).collect();
-                fetch_copies(self.service, names, self.memory.share).await;
-            }
-            for keys in keys.chunks(if self.is_transaction || only_reads { 1 } else { KEYS_AT_ONCE }) {
-                replies.extend(self.execute_together(keys, None).await);
-            }
-        }
-        replies
-    }
-
-    /// `uses`: the key of each step. Keys change in the order of their last use, which shows only after a failure.
-    async fn execute_locked(&mut self, keys: &[(String, Vec<Step>)], uses: &[usize]) -> Vec<Vec<Reply>> {
-        let names = keys.iter().map(|(name, _)| name.as_str()).collect();
-        let locked = if self.failure.is_none() { self.service.cache.lock(names).await } else { None };
-        if locked.is_none() {
-            self.failure.get_or_insert_with(unavailable);
-        }
-        let (mut replies, mut seen) = (vec![Vec::new(); keys.len()], vec![0; keys.len()]);
-        for &at in uses {
-            seen[at] += 1;
-            if seen[at] == keys[at].1.len() {
-                replies[at] =
-                    self.execute_together(&keys[at..=at], locked.as_ref()).await.pop().unwrap_or_default();
-            }
-        }
-        replies
-    }
-
-    /// Expects small replies. Keys with larger ones are asked again when there is memory for them.
-    async fn execute_together(
-        &mut self,
-        keys: &[(String, Vec<Step>)],
-        locked: Option<&LockedKeys>,
-    ) -> Vec<Vec<Reply>> {
-        let has_plenty = self.memory.try_hold(keys.len() * SMALL_BYTES);
-        let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
-        let mut open: VecDeque<_> = (0..keys.len()).map(|at| (at, room)).collect();
-        let mut replies = vec![Vec::new(); keys.len()];
-        while !open.is_empty() {
-            let (mut asked, mut bytes) = (Vec::<(usize, usize)>::new(), 0);
-            while let Some((at, room)) = open.pop_front_if(|_| bytes < REPLY_BYTES_MAX) {
-                asked.push((at, room));
-                bytes += room;
-            }
-            if self.failure.is_none() {
-                self.failure = self.memory.hold(bytes).await.err().map(Reply::from);
-            }
-            let (service, may_fill) = (self.service, self.may_fill);
-            let attempts = match &self.failure {
-                None => {
-                    let works: Vec<_> = asked
-                        .iter()
-                        .map(|&(at, room)| Work { name: &keys[at].0, steps: &keys[at].1, room, locked })
-                        .collect();
-                    attempt(service, &works, may_fill).await
-                }
-                Some(error) => asked.iter().map(|_| Err(error.clone())).collect(),
-            };
-            for ((at, _), attempt) in asked.into_iter().zip(attempts) {
-                match attempt {
-                    Ok(Attempt::TooLarge(bytes)) => open.push_back((at, with_margin(bytes))),
-                    Ok(Attempt::Done(done)) => {
-                        for reply in done {
-                            replies[at].push(self.keep(reply).await);
-                        }
-                    }
-                    Err(error) => {
-                        if self.is_transaction || is_interruption(&error) {
-                            self.failure.get_or_insert_with(skipped);
-                        }
-                        replies[at] = vec![error; keys[at].1.len()];
-                    }
-                }
-            }
-        }
-        replies
-    }
-
-    /// Counts the reply, or replaces it with an error.
-    async fn keep(&mut self, reply: Reply) -> Reply {
-        let has_waited_in_vain = self.failure == Some(NoMemory.into());
-        let kept =
-            if has_waited_in_vain { self.memory.try_keep(reply) } else { self.memory.keep(reply).await };
-        kept.unwrap_or_else(|NoMemory| {
-            self.failure = Some(NoMemory.into());
-            Reply::unknown()
-        })
     }
 }

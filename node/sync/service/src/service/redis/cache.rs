@@ -1,4 +1,13 @@
-//! Sends the steps of keys to the cache.
+//! Sends the steps of keys to the cache, and turns its outcomes into replies.
+//!
+//! A command passes this file from the top. For each key, [`attempt`] does this:
+//!
+//! 1. `Work::access` chooses the request: a plain write, a read of a copy, or a program that the key's home runs.
+//! 2. The cache's runtime answers the request, from a copy on this member or from the home.
+//! 3. `Work::complete_read` asks the home again in the rare case that a read is not answered yet.
+//! 4. `Work::conclude` turns the outcome into one reply for each step.
+//!
+//! Below that are the requests that other kinds of commands send, and the errors that clients get.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -27,29 +36,6 @@ const LARGE_KEYS_MAX: usize = 1024;
 /// After this time, a collection may be small again.
 const LARGE_FOR: Duration = Duration::from_secs(1);
 
-/// Keys that were large collections a moment ago. Their reads go to the home at once, without asking for a copy.
-#[derive(Default)]
-pub(super) struct LargeKeys(HashMap<String, Instant>);
-
-impl LargeKeys {
-    fn insert(&mut self, name: &str) {
-        if self.0.len() >= LARGE_KEYS_MAX {
-            self.0.clear();
-        }
-        self.0.insert(name.to_owned(), Instant::now());
-    }
-
-    fn contains(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|at| at.elapsed() < LARGE_FOR)
-    }
-}
-
-pub(super) enum Attempt {
-    Done(Vec<Reply>),
-    /// The answer has so many bytes. The steps had no effect.
-    TooLarge(u64),
-}
-
 /// The steps of one key, which take effect together.
 #[derive(Clone, Copy)]
 pub(super) struct Work<'a> {
@@ -60,54 +46,35 @@ pub(super) struct Work<'a> {
     pub(super) locked: Option<&'a LockedKeys>,
 }
 
-/// Fetches copies of several keys together, so that reading them one after the other is fast. The answers themselves
-/// are not used, because the homes give them in any order. False if there is no memory for them.
-pub(super) async fn fetch_copies(service: &Service, mut names: Vec<&str>, share: &mut Share) -> bool {
-    names.dedup();
-    if names.len() <= 1 {
-        return true;
-    }
-    let mut requests = Vec::new();
-    for key in names.into_iter().filter(|key| service.cache.hit(key).is_none()) {
-        let access = Access::Read(SMALL_BYTES);
-        requests.extend(service.cache.partition(key).map(|partition| Request { partition, key, access }));
-    }
-    if requests.len() <= 1 {
-        return true;
-    }
-
-    let before = share.bytes();
-    if !share.try_hold(before + requests.len() * SMALL_BYTES) {
-        return false;
-    }
-    let _ = tokio::time::timeout(FETCH_TIMEOUT, service.cache.request_all(requests)).await;
-    share.shrink_to(before);
-    true
+pub(super) enum Attempt {
+    /// One reply for each step.
+    Done(Vec<Reply>),
+    /// The answer has so many bytes, which is more than its room. The steps had no effect.
+    TooLarge(u64),
 }
 
-/// Whether a copy of the key can answer the step.
-pub(super) fn is_read(step: &Step) -> bool {
-    step.simple(0) == Some(Simple::Read)
-}
-
-/// Sends all at once, so they take effect in any order.
+/// Returns one result for each work. Sends all at once, so they take effect in any order.
 pub(super) async fn attempt(
     service: &Service,
     works: &[Work<'_>],
     may_fill: bool,
 ) -> Vec<Result<Attempt, Reply>> {
-    let fail = |error: Reply| works.iter().map(|_| Err(error.clone())).collect();
-    let Some(partitions) = service.replicated.shell.groups() else { return fail(unavailable()) };
-    let (now_ms, mut requests) = (unix_ms(), Vec::with_capacity(works.len()));
+    let fail_all = |error: Reply| works.iter().map(|_| Err(error.clone())).collect();
+    let Some(partitions) = service.replicated.shell.groups() else { return fail_all(unavailable()) };
+    let now_ms = unix_ms();
+
+    let mut requests = Vec::with_capacity(works.len());
     for work in works {
-        let (partition, access) =
-            (partition_of(work.name, partitions).into(), work.access(service, now_ms, may_fill));
+        let partition: u32 = partition_of(work.name, partitions).into();
+        let access = work.access(service, now_ms, may_fill);
         if matches!(access, Access::Update(_)) && !service.cache.supports_updates(partition).await {
-            return fail(not_upgraded());
+            return fail_all(not_upgraded());
         }
         requests.push(Request { partition, key: work.name, access });
     }
+
     let outcomes = service.cache.request_all(requests).await;
+
     let mut attempts = Vec::with_capacity(works.len());
     for (work, outcome) in works.iter().zip(outcomes) {
         let outcome = work.complete_read(service, outcome).await;
@@ -117,16 +84,46 @@ pub(super) async fn attempt(
 }
 
 impl Work<'_> {
-    fn program(&self, may_fill: bool) -> Bytes {
-        let (steps, reply_bytes_max) = (self.steps.to_vec(), Some(self.room as u64));
-        Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec().into()
+    /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a copy. All else is a program.
+    fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
+        if let Some(locked) = self.locked {
+            return locked.update(self.program(may_fill));
+        }
+
+        let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
+        let is_one_step = self.steps.len() == 1;
+        match self.steps.first().and_then(|step| step.simple(now_ms)) {
+            Some(Simple::Set { value, ttl_ms }) if is_one_step => write(Some(value), ttl_ms),
+            Some(Simple::Delete) if is_one_step => write(None, None),
+            Some(Simple::Read) if self.steps[1..].iter().all(is_read) && self.is_worth_a_copy(service) => {
+                Access::Read(self.room)
+            }
+            _ => Access::Update(self.program(may_fill)),
+        }
     }
 
+    /// Whether reads should use a copy of the value, and not run at its home.
+    fn is_worth_a_copy(&self, service: &Service) -> bool {
+        let expects_small_value = self.room <= SMALL_BYTES;
+        let reads_whole_value = |step: &Step| WHOLE_READS.iter().any(|name| step.is(name));
+        let is_large_collection = || self.needs_pairs() && service.redis.large().contains(self.name);
+        (expects_small_value || self.steps.iter().any(reads_whole_value)) && !is_large_collection()
+    }
+
+    /// Whether a step needs the content of a collection. The copy of a large one has only its head.
     fn needs_pairs(&self) -> bool {
         self.steps.iter().any(Step::is_for_collection)
     }
 
-    /// Reads at the home what a copy cannot answer. Also repeats a read whose home has failed, as a copy's fetch would be.
+    /// The steps, encoded for the home of the key.
+    fn program(&self, may_fill: bool) -> Bytes {
+        let steps = self.steps.to_vec();
+        let reply_bytes_max = Some(self.room as u64);
+        Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec().into()
+    }
+
+    /// Returns most outcomes as they are. Two kinds of reads are sent to the home again, as a program: one that needs the
+    /// pairs of a large collection but has found only its head, and one whose home has not responded.
     async fn complete_read(&self, service: &Service, outcome: Outcome) -> Outcome {
         match &outcome {
             Outcome::Found(found) if is_head(&found.value) && self.needs_pairs() => {
@@ -145,83 +142,46 @@ impl Work<'_> {
         }
     }
 
-    fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
-        let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
-        let needs_copy = |step: &Step| WHOLE_READS.iter().any(|name| step.is(name));
-        let is_large = || self.needs_pairs() && service.redis.large().contains(self.name);
-        if let Some(locked) = self.locked {
-            return locked.update(self.program(may_fill));
-        }
-        match (self.steps.first().and_then(|step| step.simple(now_ms)), self.steps) {
-            (Some(Simple::Set { value, ttl_ms }), [_]) => write(Some(value), ttl_ms),
-            (Some(Simple::Delete), [_]) => write(None, None),
-            (Some(Simple::Read), [_, rest @ ..])
-                if rest.iter().all(is_read)
-                    && (self.room <= SMALL_BYTES || self.steps.iter().any(needs_copy))
-                    && !is_large() =>
-            {
-                Access::Read(self.room)
-            }
-            _ => Access::Update(self.program(may_fill)),
-        }
-    }
-
+    /// Turns the outcome of a read, a plain write or a program into replies.
     fn conclude(&self, service: &Service, outcome: Outcome) -> Result<Attempt, Reply> {
-        Ok(match outcome {
-            Outcome::Failed(Failure::TooLarge(bytes)) => Attempt::TooLarge(bytes),
-            Outcome::Failed(_) => return Err(failure(&outcome)),
+        match outcome {
+            Outcome::Found(_) | Outcome::Missing => Ok(self.answer_from_copy(value(service, outcome)?)),
             Outcome::Written { existed, .. } if self.steps.iter().all(|step| step.is("del")) => {
-                Attempt::Done(vec![Reply::Integer(existed.into())])
+                Ok(Attempt::Done(vec![Reply::Integer(existed.into())]))
             }
             Outcome::Written { .. } => {
                 service.metrics.cache_written();
-                Attempt::Done(vec![Reply::ok()])
+                Ok(Attempt::Done(vec![Reply::ok()]))
             }
-            Outcome::Updated(answer) => match Oversize::decode(&*answer) {
-                Ok(Oversize { reply_bytes: bytes @ 1.. }) => Attempt::TooLarge(bytes),
-                _ => Attempt::Done(List::decode(answer).map_err(|_| Reply::unknown())?.into_replies()),
-            },
-            Outcome::Found(_) | Outcome::Missing => {
-                let (mut slot, mut bytes) = (Slot { value: value(service, outcome)?, ..Slot::default() }, 0);
-                let mut replies = Vec::with_capacity(self.steps.len());
-                for step in self.steps {
-                    let reply = if bytes > REPLY_BYTES_MAX { Reply::too_large() } else { slot.apply(step) };
-                    bytes += reply.size_bytes();
-                    replies.push(reply);
-                }
-                match bytes.min(REPLY_BYTES_MAX) {
-                    bytes if bytes > self.room => Attempt::TooLarge(bytes as u64),
-                    _ => Attempt::Done(replies),
-                }
-            }
-        })
+            Outcome::Updated(answer) => decode_answer(answer),
+            Outcome::Failed(Failure::TooLarge(bytes)) => Ok(Attempt::TooLarge(bytes)),
+            Outcome::Failed(_) => Err(failure(&outcome)),
+        }
+    }
+
+    /// Runs the reads on this member. `copy` is None if the key does not exist.
+    fn answer_from_copy(&self, copy: Option<Bytes>) -> Attempt {
+        let mut slot = Slot { value: copy, ..Slot::default() };
+        let mut bytes: usize = 0;
+        let mut replies = Vec::with_capacity(self.steps.len());
+        for step in self.steps {
+            let reply = if bytes > REPLY_BYTES_MAX { Reply::too_large() } else { slot.apply(step) };
+            bytes += reply.size_bytes();
+            replies.push(reply);
+        }
+
+        let needed_bytes = bytes.min(REPLY_BYTES_MAX);
+        if needed_bytes > self.room { Attempt::TooLarge(needed_bytes as u64) } else { Attempt::Done(replies) }
     }
 }
 
-/// Runs one step at the home of its key. The caller has memory for the reply.
-pub(super) async fn at_home(
-    service: &Service,
-    locked: Option<&LockedKeys>,
-    name: &str,
-    step: &'static str,
-    argument: Option<&Bytes>,
-) -> Result<Reply, Reply> {
-    let arguments = [step.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
-    let program = Program { steps: vec![Step { arguments }], ..Program::default() };
-    let answer = match (service.cache.partition(name), locked) {
-        (Some(partition), Some(locked)) => {
-            match service.cache.request(partition, name, locked.update(program.encode_to_vec().into())).await
-            {
-                Outcome::Updated(answer) => answer,
-                other => return Err(failure(&other)),
-            }
-        }
-        (partition, _) => update(service, partition, name, program).await?,
-    };
-    match List::decode(answer).ok().and_then(|list| list.into_replies().pop()).ok_or_else(Reply::unknown)? {
-        error @ Reply::Error(_) => Err(error),
-        reply => Ok(reply),
+/// The home answers a program with its replies, or with their size if they exceed the room.
+fn decode_answer(answer: Bytes) -> Result<Attempt, Reply> {
+    if let Ok(Oversize { reply_bytes: bytes @ 1.. }) = Oversize::decode(&*answer) {
+        return Ok(Attempt::TooLarge(bytes));
     }
+    let list = List::decode(answer).map_err(|_| Reply::unknown())?;
+    Ok(Attempt::Done(list.into_replies()))
 }
 
 /// What a read has found.
@@ -234,7 +194,85 @@ pub(super) fn value(service: &Service, outcome: Outcome) -> Result<Option<Bytes>
     }
 }
 
-/// Returns whether there was a value.
+/// Whether a copy of the key can answer the step.
+pub(super) fn is_read(step: &Step) -> bool {
+    step.simple(0) == Some(Simple::Read)
+}
+
+/// Keys that were large collections a moment ago. Their reads go to the home at once, without asking for a copy.
+#[derive(Default)]
+pub(super) struct LargeKeys(HashMap<String, Instant>);
+
+impl LargeKeys {
+    fn insert(&mut self, name: &str) {
+        if self.0.len() >= LARGE_KEYS_MAX {
+            self.0.clear();
+        }
+        self.0.insert(name.to_owned(), Instant::now());
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|at| at.elapsed() < LARGE_FOR)
+    }
+}
+
+/// Fetches copies of several keys together, so that reading them one after the other is fast. The answers themselves
+/// are not used, because the homes give them in any order. False if there is no memory for them.
+pub(super) async fn fetch_copies(service: &Service, mut names: Vec<&str>, share: &mut Share) -> bool {
+    names.dedup();
+    if names.len() <= 1 {
+        return true;
+    }
+
+    let mut requests = Vec::new();
+    for key in names.into_iter().filter(|key| service.cache.hit(key).is_none()) {
+        if let Some(partition) = service.cache.partition(key) {
+            requests.push(Request { partition, key, access: Access::Read(SMALL_BYTES) });
+        }
+    }
+    if requests.len() <= 1 {
+        return true;
+    }
+
+    let before = share.bytes();
+    if !share.try_hold(before + requests.len() * SMALL_BYTES) {
+        return false;
+    }
+    let _ = tokio::time::timeout(FETCH_TIMEOUT, service.cache.request_all(requests)).await;
+    share.shrink_to(before);
+    true
+}
+
+/// Runs one step at the home of its key. The caller has memory for the reply.
+pub(super) async fn at_home(
+    service: &Service,
+    locked: Option<&LockedKeys>,
+    name: &str,
+    step: &'static str,
+    argument: Option<&Bytes>,
+) -> Result<Reply, Reply> {
+    let arguments = [step.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
+    let program = Program { steps: vec![Step { arguments }], ..Program::default() };
+
+    let answer = match (service.cache.partition(name), locked) {
+        (Some(partition), Some(locked)) => {
+            let access = locked.update(program.encode_to_vec().into());
+            match service.cache.request(partition, name, access).await {
+                Outcome::Updated(answer) => answer,
+                other => return Err(failure(&other)),
+            }
+        }
+        (partition, _) => update(service, partition, name, program).await?,
+    };
+
+    let list = List::decode(answer).map_err(|_| Reply::unknown())?;
+    match list.into_replies().pop().ok_or_else(Reply::unknown)? {
+        error @ Reply::Error(_) => Err(error),
+        reply => Ok(reply),
+    }
+}
+
+/// Sets a key, or deletes it if `value` is None. Returns whether there was a value.
 pub(super) async fn write(
     service: &Service,
     name: &str,
@@ -253,6 +291,7 @@ pub(super) async fn write(
     }
 }
 
+/// Runs a program at the home of the partition, and returns its encoded answer.
 pub(super) async fn update(
     service: &Service,
     partition: Option<u32>,
@@ -280,6 +319,7 @@ fn not_upgraded() -> Reply {
     Reply::Error("TRYAGAIN this member is catching up, or not all members are upgraded yet".into())
 }
 
+/// The error for an outcome that the caller cannot use.
 pub(super) fn failure(outcome: &Outcome) -> Reply {
     match outcome {
         Outcome::Failed(Failure::Unavailable) => unavailable(),
