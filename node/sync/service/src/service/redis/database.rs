@@ -1,4 +1,6 @@
-//! Commands for a whole database.
+//! Commands for a whole database: `SCAN`, `KEYS`, `DBSIZE`, `FLUSHDB` and `FLUSHALL`.
+//!
+//! Each reads the names of keys page by page, from the home of one partition after the other.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -44,15 +46,19 @@ pub(super) async fn execute(
 }
 
 async fn scan(service: &Service, database: u8, cursor: &[u8], options: &[Bytes]) -> Result<Reply, Reply> {
-    let (mut cursor, filter) = (program::cursor(cursor)?, Filter::parse(options, true)?);
+    let mut cursor = program::cursor(cursor)?;
+    let filter = Filter::parse(options, true)?;
     let keys = next_keys(service, database, &mut cursor, &filter).await?;
     Ok(Reply::array([Reply::bulk(cursor.to_string()), Reply::array(keys)]))
 }
 
 async fn keys(service: &Service, database: u8, pattern: &Bytes) -> Result<Reply, Reply> {
     key::check_pattern(pattern)?;
-    let (filter, mut cursor, mut all, mut bytes) =
-        (Filter { pattern: pattern.clone(), kind: None }, 0, Vec::new(), 0);
+    let filter = Filter { pattern: pattern.clone(), kind: None };
+
+    let mut cursor = 0;
+    let mut all = Vec::new();
+    let mut bytes = 0;
     loop {
         let keys = next_keys(service, database, &mut cursor, &filter).await?;
         bytes += keys.iter().map(Reply::size_bytes).sum::<usize>();
@@ -67,8 +73,9 @@ async fn keys(service: &Service, database: u8, pattern: &Bytes) -> Result<Reply,
 }
 
 async fn count(service: &Service, database: u8) -> Result<Reply, Reply> {
-    let (scan, mut cursor, mut sum) =
-        (Scan { space: database.into(), counts: true, ..Scan::default() }, 0, 0);
+    let scan = Scan { space: database.into(), counts: true, ..Scan::default() };
+    let mut cursor = 0;
+    let mut sum = 0;
     loop {
         let Page { names, count, .. } = page(service, &scan, &mut cursor).await?;
         sum += names.len() as u64 + count;
@@ -78,6 +85,7 @@ async fn count(service: &Service, database: u8) -> Result<Reply, Reply> {
     }
 }
 
+/// The keys of the next pages that match the filter. There may be none, although the cursor has not reached the end.
 async fn next_keys(
     service: &Service,
     database: u8,
@@ -91,18 +99,22 @@ async fn next_keys(
     while *cursor != 0 && names.len() < SCANNED_KEYS {
         names.extend(page(service, &scan, cursor).await?.names);
     }
+
     let matching = service.cache.compute(move || {
         names.retain(|name| key::key(name).is_some_and(|key| key::matches(&pattern, &key)));
         names
     });
     let mut names = matching.await.ok_or_else(unavailable)?;
+
     if let Some(wanted) = filter.kind.clone().map(Reply::Status) {
-        for some in std::mem::take(&mut names).chunks(KEYS_AT_ONCE) {
+        for chunk in std::mem::take(&mut names).chunks(KEYS_AT_ONCE) {
             let kinds =
-                try_join_all(some.iter().map(|name| at_home(service, None, name, "type", None))).await?;
-            names.extend(
-                some.iter().zip(kinds).filter(|(_, kind)| *kind == wanted).map(|(name, _)| name.clone()),
-            );
+                try_join_all(chunk.iter().map(|name| at_home(service, None, name, "type", None))).await?;
+            for (name, kind) in chunk.iter().zip(kinds) {
+                if kind == wanted {
+                    names.push(name.clone());
+                }
+            }
         }
     }
     Ok(names.iter().filter_map(|name| key::key(name)).map(Reply::bulk).collect())
@@ -126,13 +138,17 @@ pub(super) async fn names_to_flush(
     Ok(page(service, &scan, cursor).await?.names)
 }
 
+/// Deletes all keys of a database, or all scripts. After the first deletion, any error means an unknown outcome.
 pub(super) async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply, Reply> {
     check_flush_options(options)?;
-    let (mut cursor, mut has_begun) = (0, false);
+
+    let mut cursor = 0;
+    let mut has_begun = false;
     loop {
         let next = names_to_flush(service, space, &mut cursor).await;
         let names = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?;
         has_begun |= !names.is_empty();
+
         let deletions = futures::stream::iter(names).map(|name| async move {
             if space == key::SCRIPTS {
                 scripts::flush(service, &name).await
@@ -146,24 +162,28 @@ pub(super) async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Re
             .try_collect::<()>()
             .await
             .map_err(|_| Reply::unknown())?;
+
         if cursor == 0 {
             return Ok(Reply::ok());
         }
     }
 }
 
-/// A cursor is a partition and a position in it. It moves on, to 0 at the end.
+/// Reads the page at the cursor, which is a partition and a position in it. Advances the cursor, to 0 after the last page.
 async fn page(service: &Service, scan: &Scan, cursor: &mut u64) -> Result<Page, Reply> {
     let partitions = u64::from(service.replicated.partitions().map_err(|_| unavailable())?);
-    let (partition, from) = (*cursor >> POSITION_BITS, *cursor % (1 << POSITION_BITS));
+    let partition = *cursor >> POSITION_BITS;
+    let from = *cursor % (1 << POSITION_BITS);
     if partition >= partitions {
         *cursor = 0;
         return Ok(Page::default());
     }
+
     let program = Program { scan: Some(Scan { from, ..scan.clone() }), ..Program::default() };
     // No key has the empty name.
-    let page = Page::decode(update(service, u32::try_from(partition).ok(), "", program).await?)
-        .map_err(|_| unavailable())?;
+    let answer = update(service, u32::try_from(partition).ok(), "", program).await?;
+    let page = Page::decode(answer).map_err(|_| unavailable())?;
+
     *cursor = match page.next {
         Some(position) => (partition << POSITION_BITS) + position,
         None => ((partition + 1) % partitions) << POSITION_BITS,

@@ -4,7 +4,7 @@ use quartet_redis::Reply;
 
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
 
-/// As it arrives from its home, and in the buffer of the connection.
+/// A reply is in memory twice: as it arrives from its home, and in the buffer of the connection.
 const REPLY_COPIES: usize = 2;
 
 pub(super) struct Memory<'a> {
@@ -28,7 +28,7 @@ impl<'a> Memory<'a> {
         self.share.hold(self.bytes_with(more_bytes)).await
     }
 
-    /// The same, if it needs no wait.
+    /// Like [`Self::hold`], but returns false instead of waiting.
     pub(super) fn try_hold(&mut self, more_bytes: usize) -> bool {
         self.share.try_hold(self.bytes_with(more_bytes))
     }
@@ -43,7 +43,7 @@ impl<'a> Memory<'a> {
         Ok(reply)
     }
 
-    /// The same, if the share need not grow.
+    /// Like [`Self::keep`], but fails if the share would have to grow.
     pub(super) fn try_keep(&mut self, reply: Reply) -> Result<Reply, NoMemory> {
         let reply = reply.within_limit(self.reply_bytes);
         if !self.has_room_for(&reply) {

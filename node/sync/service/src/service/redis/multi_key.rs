@@ -40,9 +40,10 @@ pub(super) async fn execute(
     Ok(Reply::Integer(is_done.into()))
 }
 
-/// Copies before it deletes, so that a failure leaves at least one of the keys.
+/// Returns whether the key was moved. Copies before it deletes, so that a failure leaves at least one of the keys.
 async fn rename(service: &Service, from: &str, to: &str, restore: &'static str) -> Result<bool, Reply> {
     let locked = service.cache.lock([from, to].into()).await.ok_or_else(unavailable)?;
+
     let began = Instant::now();
     let Reply::Bulk(copied) = at_home(service, Some(&locked), from, DUMP, None).await? else {
         return Err(Reply::error("no such key"));
@@ -50,31 +51,37 @@ async fn rename(service: &Service, from: &str, to: &str, restore: &'static str) 
     if from == to || at_home(service, Some(&locked), to, restore, Some(&copied)).await? != YES {
         return Ok(false);
     }
+
     let taken = at_home(service, Some(&locked), from, TAKE, None).await.map_err(|_| Reply::unknown())?;
     if locked.is_enforced {
         return Ok(true);
     }
+
     // At a home of an older version, other clients may have changed the key meanwhile.
     let Reply::Bulk(taken) = taken else {
         return Err(Reply::error(
             "no such key: it was removed during the command, and the new key has a copy",
         ));
     };
-    if !Dump::is_unchanged(&copied, &taken, i64::try_from(began.elapsed().as_millis() + 1).unwrap_or(0)) {
+    let elapsed_ms = i64::try_from(began.elapsed().as_millis() + 1).unwrap_or(0);
+    if !Dump::is_unchanged(&copied, &taken, elapsed_ms) {
         at_home(service, Some(&locked), to, RESTORE, Some(&taken)).await.map_err(|_| Reply::unknown())?;
     }
     Ok(true)
 }
 
-/// Deletes the keys again if one cannot be set.
+/// `MSETNX`: returns whether all keys were set. Deletes the keys again if one cannot be set.
 async fn set_all_new(service: &Service, values: &BTreeMap<String, Bytes>) -> Result<bool, Reply> {
     let locked =
         service.cache.lock(values.keys().map(String::as_str).collect()).await.ok_or_else(unavailable)?;
+
+    // The first key needs no check: if it exists, its `SETNX` fails before any effect.
     for name in values.keys().skip(1) {
         if at_home(service, Some(&locked), name, "exists", None).await? == YES {
             return Ok(false);
         }
     }
+
     for (done, (name, value)) in values.iter().enumerate() {
         let reply = at_home(service, Some(&locked), name, "setnx", Some(value)).await;
         if reply != Ok(YES) {

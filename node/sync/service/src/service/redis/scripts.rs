@@ -89,6 +89,7 @@ impl Scripts {
             let found = self.find(script).await?;
             found.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into()))?
         };
+
         memory.script_bytes += source.len();
         if memory.script_bytes > BYTES_MAX {
             return Err(Reply::error("the scripts of a transaction may have at most 4 MiB"));
@@ -102,13 +103,14 @@ impl Scripts {
         self.run_without_key(memory, &source, rest).await.map(Call::Done)
     }
 
-    /// For scripts whose commands the cluster has failed to run.
+    /// Remembers scripts whose commands the cluster has failed to run. The client may not send them again.
     pub(super) fn remember_all(&mut self, sources: impl IntoIterator<Item = Bytes>) {
         for source in sources.into_iter().filter(|source| source.len() <= script::SOURCE_BYTES_MAX) {
             self.remember(&script::digest(&source), &source);
         }
     }
 
+    /// The subcommands of `SCRIPT`.
     async fn manage(&mut self, what: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
         match (lowercase(what).as_str(), arguments) {
             ("load", [source]) => self.load(source).await.map(Reply::bulk),
@@ -129,7 +131,7 @@ impl Scripts {
         }
     }
 
-    /// It has no effect, so it can run again when there is memory for its reply.
+    /// A script without a key has no effect, so it can run again when there is memory for its reply.
     async fn run_without_key(
         &self,
         memory: &mut Memory<'_>,
@@ -138,7 +140,8 @@ impl Scripts {
     ) -> Result<Reply, Reply> {
         let mut room = SMALL_BYTES;
         loop {
-            let (source, arguments) = (source.clone(), arguments.to_vec());
+            let source = source.clone();
+            let arguments = arguments.to_vec();
             let reply =
                 self.service.cache.compute(move || script::run(&source, None, &arguments, Instant::now()));
             let reply = reply.await.ok_or_else(unavailable)?;
@@ -153,7 +156,7 @@ impl Scripts {
         }
     }
 
-    /// Returns its digest.
+    /// Stores the script in the cache unless it is there, and remembers it. Returns its digest.
     async fn load(&mut self, source: &Bytes) -> Result<String, Reply> {
         let digest = script::digest(source);
         let name = key::name(key::SCRIPTS, digest.as_bytes())?;
@@ -164,6 +167,7 @@ impl Scripts {
         Ok(digest)
     }
 
+    /// Looks in the cache first. A script that only this connection remembers is stored again, unless it was flushed.
     async fn find(&mut self, digest: &[u8]) -> Result<Option<Bytes>, Reply> {
         let digest = lowercase(digest);
         let name = key::name(key::SCRIPTS, digest.as_bytes())?;
@@ -232,6 +236,7 @@ impl Drop for Scripts {
 }
 
 impl Sources {
+    /// The bytes that the member needs if one more connection remembers the script.
     fn cost(&self, digest: &str, text: &[u8]) -> usize {
         DIGEST_BYTES + if self.by_digest.contains_key(digest) { 0 } else { text.len() }
     }

@@ -48,11 +48,13 @@ pub(super) struct Transaction<'a> {
     refusal: Option<Reply>,
 }
 
+/// A key that the transaction uses.
 struct Key {
     name: String,
     partition: u32,
 }
 
+/// An action, and what this member must know to send it.
 #[derive(Clone)]
 struct Item {
     /// Its keys are positions in [`Transaction::keys`].
@@ -69,6 +71,7 @@ enum Destination {
     Transaction(usize),
 }
 
+/// Where the reply of a command comes from.
 enum Planned {
     Done(Reply),
     /// Positions in [`Transaction::replies`].
@@ -112,14 +115,11 @@ impl<'a> Transaction<'a> {
         if self.refusal.is_some() {
             return scripts.remember_all(super::scripts::source(&arguments));
         }
+
         match self.plan(database, scripts, command, arguments).await {
             Ok(Planned::Done(reply)) => self.add_reply(reply).await,
             Ok(planned) => self.planned.push(planned),
-            Err(error)
-                if is_interruption(&error) || [full(), too_large(), NoMemory.into()].contains(&error) =>
-            {
-                self.refusal = Some(error);
-            }
+            Err(error) if refuses_transaction(&error) => self.refusal = Some(error),
             // As in Redis, a wrong command does not stop the others.
             Err(error) => self.add_reply(error).await,
         }
@@ -130,6 +130,7 @@ impl<'a> Transaction<'a> {
         if let Some(error) = self.refusal {
             return Err(error);
         }
+
         let mut items = std::mem::take(&mut self.first_items);
         items.append(&mut self.items);
         self.execute(items).await?;
@@ -154,6 +155,7 @@ impl<'a> Transaction<'a> {
         Ok(replies)
     }
 
+    /// Adds the items of one command.
     async fn plan(
         &mut self,
         database: u8,
@@ -195,7 +197,9 @@ impl<'a> Transaction<'a> {
         let names: Vec<_> =
             steps.iter().map(|step| key::name(database, step.key())).collect::<Result<_, _>>()?;
         let bytes_max = self.service.cache.value_bytes_max();
-        steps.iter().flat_map(|step| &step.arguments).try_for_each(|it| check_size(it, bytes_max))?;
+        for argument in steps.iter().flat_map(|step| &step.arguments) {
+            check_size(argument, bytes_max)?;
+        }
 
         let first = self.replies.len();
         for (name, step) in names.into_iter().zip(steps) {
@@ -206,6 +210,7 @@ impl<'a> Transaction<'a> {
         Ok(Planned::Replies(first..self.replies.len(), combine))
     }
 
+    /// `RENAME`, `RENAMENX` or `MSETNX`: one action with several keys.
     fn plan_move(
         &mut self,
         database: u8,
@@ -272,7 +277,7 @@ impl<'a> Transaction<'a> {
         self.items.push(Item { action: Action { keys, step, is_silent: false }, writes, destination });
     }
 
-    /// Adds the key if it is new.
+    /// The position of the key in `keys`. Adds the key if it is new.
     fn position(&mut self, name: String) -> Result<u32, Reply> {
         if let Some(position) = self.position_of.get(&name) {
             return Ok(*position);
@@ -292,6 +297,7 @@ impl<'a> Transaction<'a> {
         self.written.iter().copied().filter(|key| key::is_in(database, &self.key(*key).name)).collect()
     }
 
+    /// Reserves a position in `replies`.
     fn expect_reply(&mut self) -> usize {
         self.replies.push(None);
         self.replies.len() - 1
@@ -305,6 +311,11 @@ impl<'a> Transaction<'a> {
         self.memory.added_bytes += bytes;
         if self.memory.added_bytes > ADDED_BYTES_MAX { Err(too_large()) } else { Ok(()) }
     }
+}
+
+/// Whether this error of one command keeps all commands from running.
+fn refuses_transaction(error: &Reply) -> bool {
+    is_interruption(error) || [full(), too_large(), NoMemory.into()].contains(error)
 }
 
 /// A step without arguments. The home ignores the key in it.

@@ -60,9 +60,11 @@ impl Transaction<'_> {
         written.map_err(|error| if has_effect { Reply::unknown() } else { error })
     }
 
+    /// Executes a transaction that has only one key.
     async fn execute_program(&mut self, items: &[Item]) -> Result<(), Reply> {
         let name = self.key(0).name.clone();
         let steps: Vec<_> = items.iter().map(|item| item.action.step.clone()).collect();
+
         let mut room = SMALL_BYTES;
         loop {
             self.memory.hold(room).await?;
@@ -76,6 +78,7 @@ impl Transaction<'_> {
         }
     }
 
+    /// Step 2: the trial, which has no effect.
     async fn try_all(&mut self, items: &[Item], locked: &LockedKeys) -> Result<(), Reply> {
         let added_bytes = self.memory.added_bytes;
         let mut tried: Vec<Item> = Vec::with_capacity(items.len());
@@ -103,6 +106,7 @@ impl Transaction<'_> {
         if grows && reports.iter().any(|report| report.is_full) { Err(full()) } else { Ok(()) }
     }
 
+    /// Step 3: the writes. Sets `has_effect` after the first run that writes, so that the caller can judge an error.
     async fn write_in_order(
         &mut self,
         items: Vec<Item>,
@@ -111,8 +115,8 @@ impl Transaction<'_> {
     ) -> Result<(), Reply> {
         let mut runs = Runs::default();
         for item in items {
-            let reply_at = item.destination.position();
-            if reply_at.is_some_and(|at| self.replies[at].is_some()) {
+            let is_answered = item.destination.position().is_some_and(|at| self.replies[at].is_some());
+            if is_answered {
                 continue;
             }
             if let Some(partition) = self.partition_of(&item.action) {
@@ -164,7 +168,7 @@ impl Transaction<'_> {
         let parts = self.by_partition(items);
         self.send(&parts, Mode::Trial, Some(locked)).await?;
         let answers: Vec<_> =
-            self.replies.drain(first..).map(|it| it.unwrap_or_else(Reply::unknown)).collect();
+            self.replies.drain(first..).map(|answer| answer.unwrap_or_else(Reply::unknown)).collect();
 
         let (writes, reply) = multi_key::decide(command, &answers);
         let item = |action| Item { action, writes: true, destination: Destination::Nobody };
@@ -202,6 +206,7 @@ impl Transaction<'_> {
         Ok(reports)
     }
 
+    /// Sends one run. A run has its own list of keys, so the positions in its actions are translated.
     async fn request(
         &self,
         part: &Part,
@@ -241,6 +246,7 @@ impl Transaction<'_> {
         }
     }
 
+    /// Stores the reply of each item at its destination, and counts its memory.
     async fn keep(&mut self, items: &[Item], replies: Vec<Reply>) -> Result<(), Reply> {
         for (item, reply) in items.iter().zip(replies) {
             match item.destination {

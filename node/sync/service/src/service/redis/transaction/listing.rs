@@ -72,10 +72,10 @@ impl Transaction<'_> {
             _ => false,
         };
         let existing: Vec<_> =
-            written.iter().filter(|it| is_listed(it.type_at)).map(|it| it.key.clone()).collect();
+            written.iter().filter(|entry| is_listed(entry.type_at)).map(|entry| entry.key.clone()).collect();
         let existed = first_types.into_iter().filter(|at| is_listed(*at)).count();
 
-        let written: BTreeSet<_> = written.into_iter().map(|it| it.key).collect();
+        let written: BTreeSet<_> = written.into_iter().map(|entry| entry.key).collect();
         let corrected = |keys: Vec<Reply>| {
             let others =
                 keys.into_iter().filter(|key| !matches!(key, Reply::Bulk(key) if written.contains(key)));
@@ -100,7 +100,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Returns the position of the reply.
+    /// Adds a read of the key's type. Returns the position of its reply.
     fn read_type(&mut self, key: u32) -> usize {
         let at = self.expect_reply();
         self.push(vec![key], bare_step("type"), false, Destination::Transaction(at));
