@@ -1,24 +1,79 @@
-//! Runs the pure protocol of `quartet-cache` on this member: clock, messages between members, and waiting requests.
+//! Carries a request from the member that took it to the home of its key, to the log if necessary, and back.
+//!
+//! The protocol is in [`Cache`], which is pure: it has no clock, no network and no log, and does not know Redis. A call
+//! changes its state and leaves *effects*, such as "send this message". The [`Runtime`] keeps this member's `Cache` behind
+//! one mutex, and executes the effects after each call.
+//!
+//! # The path of a request
+//!
+//! 1. **Request.** [`Runtime::request_all`] passes it to the `Cache`, and waits for its outcome. A read ends here if this
+//!    member has a valid copy. [`Runtime::hit`] is a shortcut for that case.
+//! 2. **Message.** The `Cache` leaves the effect `Send`: [`effects`]. The message travels to the home, whose runtime passes
+//!    it to its own `Cache`: [`messages`]. If this member is the home, the `Cache` skips this step.
+//! 3. **Job.** Before a write, the home has the other members' copies deleted. Its `Cache` does plain reads and writes in
+//!    memory by itself, and continues with step 8. For an update, or a request that needs the log, it leaves the effect
+//!    `Run` with a job: [`jobs`]. Other requests for the key wait until the job is finished.
+//! 4. **Draft.** The job's program runs on a draft of the key: [`draft`]. A value that the home's memory lacks is first
+//!    loaded from the log. A quick program runs at once, and any other on another thread: [`computing`]. If the change
+//!    needs no log, step 7 follows.
+//! 5. **Room.** The home decides whether the change goes into the log, stays in memory, or is refused: [`durability`].
+//!    That depends on how full the room is: [`room`].
+//! 6. **Log.** The home writes the change, and waits until it is committed: [`log`]. Writes that wait for the same key may
+//!    share the entry: [`sharing`].
+//! 7. **Finish.** [`jobs`] passes the result to [`Cache::finish`], which stores the new value in the home's memory.
+//! 8. **Answer.** The reply travels back as in step 2. The `Cache` of the first member leaves the effect `Answer`, which
+//!    wakes `request_all`.
+//!
+//! Two kinds of jobs take another way from step 4 to step 7: those for several keys ([`runs`]), and those that list keys
+//! ([`scan`]).
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | home | the leader of a key's partition; it has the value, and knows who has a copy |
+//! | copy, line | a value on a member that has asked for it, valid as long as its lease |
+//! | update | a request that reads and changes a value in one step at its home, such as `INCR` |
+//! | program | the Redis commands of an update for one key, which the `Cache` carries as bytes |
+//! | run | a list of commands for several keys of one partition |
+//! | job | a request that the home's `Cache` hands to the runtime |
+//! | draft | a key as a job would leave it; dropping the draft undoes the job |
+//! | slot | the part of a draft that commands read and change: the value and its TTL |
+//! | log | the Raft log of a partition, and the state that it has built |
+//! | durable, evictable | a durable key is in the log; an evictable key is only in memory, and may be lost |
+//! | declared | the key matches `cache.durableKeys` or `cache.evictableKeys` |
+//! | room, reserve | the bytes that the durable keys of a partition may use, and the extra bytes for some of them |
+//! | fill | a `SET NX` that stores cached data instead of taking a lock: see [`quartet_redis::purpose::Fills`] |
+//!
+//! # The other modules
+//!
+//! [`locks`] locks keys for a command that needs several requests. [`large`] converts large collections between the
+//! `Cache` and a slot. Two modules work in the background: [`leaders`] tells the `Cache` about leaders and deadlines, and
+//! [`declared`] converts keys that are older than their declaration.
 
+mod computing;
 mod declared;
 mod draft;
+mod durability;
+mod effects;
 mod jobs;
 mod large;
 mod leaders;
 mod locks;
 mod log;
+mod messages;
 mod room;
 mod runs;
+mod scan;
 mod sharing;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message as _;
-use quartet_cache::message::{Kind, Message, Transaction};
-use quartet_cache::{Cache, Effect, Failure, Limits, NewValue, Outcome, Response};
+use quartet_cache::message::Transaction;
+use quartet_cache::{Cache, Failure, Limits, NewValue, Outcome, Response};
 use quartet_client::cache::VALUE_BYTES_MAX;
 use quartet_client::partition_of;
 use quartet_member::{Shell, Standings};
@@ -28,15 +83,12 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
 use crate::partition::{Gauges, STRUCTURE_LEVEL};
-use crate::service::level::HANDOVER_VERSION;
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
 use room::Room;
 
 /// Enough for an election and for the expiry of leases from the previous home.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Messages to one member are sent together up to this size.
-const BUNDLE_BYTES: usize = 32 << 10;
 /// Pause after a failed confirmation, which may have failed immediately.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
 /// Scripts that run at the same time.
@@ -83,6 +135,7 @@ struct Inner {
     declared: DeclaredKeys,
     state: Mutex<State>,
     log: Arc<Log>,
+    /// The turns of [`Runtime::compute`].
     computing: Semaphore,
     /// Signals that the next deadline is earlier than before.
     rescheduled: Notify,
@@ -91,13 +144,20 @@ struct Inner {
 
 struct State {
     cache: Cache,
+    /// The requests of this member that have no outcome yet, by their ID in the cache.
     waiting: HashMap<u64, oneshot::Sender<Outcome>>,
-    /// When the worker wakes up next.
+    /// When [`Runtime::work`] wakes up next.
     wakes_at: Option<Duration>,
     /// Standings that the cache already knows.
     standings: Standings,
     /// When a transaction of this member has last taken or renewed locks.
     locked_at: Option<Duration>,
+}
+
+/// A request that the cache has taken.
+enum Submitted {
+    Done(Outcome),
+    Waits(oneshot::Receiver<Outcome>),
 }
 
 impl Runtime {
@@ -116,29 +176,26 @@ impl Runtime {
             standings: Standings::new(),
             locked_at: None,
         };
-        let (state, computing) = (Mutex::new(state), Semaphore::new(COMPUTING_MAX));
         let inner = Arc::new(Inner {
             shell,
             limits,
             room: Room::new(state_bytes_max),
             declared,
-            state,
+            state: Mutex::new(state),
             log,
-            computing,
+            computing: Semaphore::new(COMPUTING_MAX),
             rescheduled: Notify::new(),
             started_at: clock::now(),
         });
         Self(inner)
     }
 
-    pub(in crate::service) fn value_bytes_max(&self) -> usize {
-        VALUE_BYTES_MAX.min(self.0.limits.value_bytes_max())
-    }
-
-    /// None: call [`Self::get`].
+    /// The value, if this member can read it without a request. Otherwise call [`Self::get`].
     pub(in crate::service) fn hit(&self, key: &str) -> Option<Bytes> {
         let mut state = self.0.state();
-        let (value, due_at) = (state.cache.hit(clock::now(), key), state.cache.reads_due_at());
+        let value = state.cache.hit(clock::now(), key);
+
+        let due_at = state.cache.reads_due_at();
         self.wake_by(&mut state, due_at);
         value
     }
@@ -159,7 +216,80 @@ impl Runtime {
         taken
     }
 
-    /// Whether all members do. Waits for that a little, because a new cluster needs a moment.
+    pub(in crate::service) async fn get(&self, key: &str, bytes_max: usize) -> Outcome {
+        let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
+        match self.request(partition, key, Access::Read(bytes_max)).await {
+            Outcome::Found(found) if found.value.len() > bytes_max => {
+                Outcome::Failed(Failure::TooLarge(found.value.len() as u64))
+            }
+            outcome => outcome,
+        }
+    }
+
+    pub(in crate::service) async fn write(&self, key: &str, value: NewValue) -> Outcome {
+        let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
+        self.request(partition, key, Access::Write(value)).await
+    }
+
+    /// None if not all members support updates.
+    pub(in crate::service) async fn update(
+        &self,
+        partition: u32,
+        key: &str,
+        update: Bytes,
+    ) -> Option<Outcome> {
+        if !self.supports_updates(partition).await {
+            return None;
+        }
+        Some(self.request(partition, key, Access::Update(update)).await)
+    }
+
+    pub(in crate::service) async fn request(&self, partition: u32, key: &str, access: Access) -> Outcome {
+        self.request_all(vec![Request { partition, key, access }])
+            .await
+            .pop()
+            .unwrap_or(Outcome::Failed(Failure::Unknown))
+    }
+
+    /// The requests take effect in any order. Those for one member travel together.
+    pub(in crate::service) async fn request_all(&self, requests: Vec<Request<'_>>) -> Vec<Outcome> {
+        let submitted = self.submit_all(requests);
+
+        let mut outcomes = Vec::with_capacity(submitted.len());
+        for request in submitted {
+            let outcome = match request {
+                Submitted::Done(outcome) => outcome,
+                // The sender is dropped if the member's data was reset.
+                Submitted::Waits(receiver) => receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown)),
+            };
+            outcomes.push(outcome);
+        }
+        outcomes
+    }
+
+    /// Executes the effects only after the last request, so that their messages can be bundled.
+    fn submit_all(&self, requests: Vec<Request<'_>>) -> Vec<Submitted> {
+        let mut submitted = Vec::with_capacity(requests.len());
+        let mut state = self.0.state();
+        let now = clock::now();
+        for request in requests {
+            submitted.push(state.submit(now, request));
+        }
+
+        self.run_effects(state);
+        submitted
+    }
+
+    /// None while the number of partitions is not known.
+    pub(in crate::service) fn partition(&self, key: &str) -> Option<u32> {
+        self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
+    }
+
+    pub(in crate::service) fn value_bytes_max(&self) -> usize {
+        VALUE_BYTES_MAX.min(self.0.limits.value_bytes_max())
+    }
+
+    /// Whether all members support updates. Waits for that a little, because a new cluster needs a moment.
     pub(in crate::service) async fn supports_updates(&self, partition: u32) -> bool {
         let deadline = clock::now() + TIMEOUT / 2;
         while !self.0.log.is_supported(partition) {
@@ -176,34 +306,6 @@ impl Runtime {
         self.0.log.has_level(partition, STRUCTURE_LEVEL)
     }
 
-    /// None if not all members support updates.
-    pub(in crate::service) async fn update(
-        &self,
-        partition: u32,
-        key: &str,
-        update: Bytes,
-    ) -> Option<Outcome> {
-        if !self.supports_updates(partition).await {
-            return None;
-        }
-        Some(self.request(partition, key, Access::Update(update)).await)
-    }
-
-    pub(in crate::service) async fn get(&self, key: &str, bytes_max: usize) -> Outcome {
-        let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
-        match self.request(partition, key, Access::Read(bytes_max)).await {
-            Outcome::Found(found) if found.value.len() > bytes_max => {
-                Outcome::Failed(Failure::TooLarge(found.value.len() as u64))
-            }
-            outcome => outcome,
-        }
-    }
-
-    pub(in crate::service) async fn write(&self, key: &str, value: NewValue) -> Outcome {
-        let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
-        self.request(partition, key, Access::Write(value)).await
-    }
-
     pub(in crate::service) fn counted(&self) -> Counts {
         let cache = &self.0.state().cache;
         Counts {
@@ -213,153 +315,32 @@ impl Runtime {
             evictions: cache.evictions(),
         }
     }
+}
 
-    pub(in crate::service) fn partition(&self, key: &str) -> Option<u32> {
-        self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
-    }
-
-    pub(in crate::service) async fn request(&self, partition: u32, key: &str, access: Access) -> Outcome {
-        self.request_all(vec![Request { partition, key, access }])
-            .await
-            .pop()
-            .unwrap_or(Outcome::Failed(Failure::Unknown))
-    }
-
-    /// The requests take effect in any order. Those for one member travel together.
-    pub(in crate::service) async fn request_all(&self, requests: Vec<Request<'_>>) -> Vec<Outcome> {
-        let mut waits = Vec::with_capacity(requests.len());
-        {
-            let (mut state, now) = (self.0.state(), clock::now());
-            for Request { partition, key, access } in requests {
-                let response = match access {
-                    Access::Read(bytes) => {
-                        state.cache.get_up_to(now, partition, key, Some(bytes as u64), TIMEOUT)
-                    }
-                    Access::Write(value) => state.cache.write(now, partition, key, value, TIMEOUT),
-                    Access::WriteAround(value) => {
-                        state.cache.write_around(now, partition, key, value, TIMEOUT)
-                    }
-                    Access::Update(update) => state.cache.update(now, partition, key, update, TIMEOUT),
-                    Access::Lock(id) => state.cache.lock(now, partition, key, &id, TIMEOUT),
-                    Access::UpdateLocked(id, update) => {
-                        state.cache.update_locked(now, partition, key, &id, update, TIMEOUT)
-                    }
-                    Access::Transact(id, transaction) => {
-                        state.cache.transact(now, partition, &id, &transaction, TIMEOUT)
-                    }
-                };
-                waits.push(match response {
-                    Response::Done(outcome) => Err(outcome),
-                    Response::Waits(id) => {
-                        let (sender, receiver) = oneshot::channel();
-                        state.waiting.insert(id, sender);
-                        Ok(receiver)
-                    }
-                });
+impl State {
+    fn submit(&mut self, now: Duration, request: Request<'_>) -> Submitted {
+        let Request { partition, key, access } = request;
+        let cache = &mut self.cache;
+        let response = match access {
+            Access::Read(bytes_max) => cache.get_up_to(now, partition, key, Some(bytes_max as u64), TIMEOUT),
+            Access::Write(value) => cache.write(now, partition, key, value, TIMEOUT),
+            Access::WriteAround(value) => cache.write_around(now, partition, key, value, TIMEOUT),
+            Access::Update(update) => cache.update(now, partition, key, update, TIMEOUT),
+            Access::Lock(id) => cache.lock(now, partition, key, &id, TIMEOUT),
+            Access::UpdateLocked(id, update) => {
+                cache.update_locked(now, partition, key, &id, update, TIMEOUT)
             }
-            self.run_effects(state);
-        }
-        let mut outcomes = Vec::with_capacity(waits.len());
-        for waits in waits {
-            outcomes.push(match waits {
-                Err(outcome) => outcome,
-                // The sender is dropped if the member's data was reset.
-                Ok(receiver) => receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown)),
-            });
-        }
-        outcomes
-    }
+            Access::Transact(id, transaction) => cache.transact(now, partition, &id, &transaction, TIMEOUT),
+        };
 
-    pub(in crate::service) fn receive(&self, from: MemberId, body: Bytes) {
-        // A value in a bundle is copied, or it would keep the others in memory.
-        let message =
-            if body.len() <= 2 * BUNDLE_BYTES { Message::decode(&*body) } else { Message::decode(body) };
-        match message {
-            Ok(message) => self.step(|cache, now| cache.receive(now, from, message)),
-            Err(error) => {
-                tracing::warn!("ignoring a cache message from member {from} that cannot be decoded: {error}");
+        match response {
+            Response::Done(outcome) => Submitted::Done(outcome),
+            Response::Waits(id) => {
+                let (sender, receiver) = oneshot::channel();
+                self.waiting.insert(id, sender);
+                Submitted::Waits(receiver)
             }
         }
-    }
-
-    fn step(&self, step: impl FnOnce(&mut Cache, Duration)) {
-        let mut state = self.0.state();
-        step(&mut state.cache, clock::now());
-        self.run_effects(state);
-    }
-
-    /// Executes all effects. Reports messages that could not be sent to the cache, which retries later.
-    fn run_effects<'a>(&'a self, mut state: MutexGuard<'a, State>) {
-        loop {
-            let mut effects = VecDeque::from(state.cache.take_effects());
-            let sends = effects.iter().filter(|it| matches!(it, Effect::Send { .. })).count();
-            let (mut messages, mut answers) =
-                (Vec::with_capacity(sends), Vec::with_capacity(effects.len() - sends));
-            while let Some(effect) = effects.pop_front() {
-                match effect {
-                    Effect::Run(job) => {
-                        self.start(&mut state.cache, job);
-                        effects.extend(state.cache.take_effects());
-                    }
-                    Effect::Send { to, message } => messages.push((to, message)),
-                    Effect::Confirm { partition, term } => self.confirm(partition, term),
-                    Effect::Answer { id, outcome } => {
-                        answers.extend(state.waiting.remove(&id).map(|sender| (sender, outcome)));
-                    }
-                }
-            }
-            let next = state.cache.deadline();
-            self.wake_by(&mut state, next);
-            drop(state);
-            // A pipeline waits for its first answer first, so in this order it wakes once.
-            for (sender, outcome) in answers.into_iter().rev() {
-                // The client may have disconnected.
-                let _ = sender.send(outcome);
-            }
-            let unsent = self.send(messages);
-            if unsent.is_empty() {
-                return;
-            }
-            state = self.0.state();
-            for kind in unsent {
-                state.cache.unsent(clock::now(), &kind);
-            }
-        }
-    }
-
-    /// Makes the worker wake up at this time or earlier.
-    fn wake_by(&self, state: &mut State, time: Option<Duration>) {
-        if time.is_some() && (state.wakes_at.is_none() || time < state.wakes_at) {
-            state.wakes_at = time;
-            self.0.rescheduled.notify_one();
-        }
-    }
-
-    /// Returns the messages that were not sent.
-    fn send(&self, mut messages: Vec<(MemberId, Kind)>) -> Vec<Kind> {
-        let versions = (messages.len() > 1).then(|| self.0.shell.versions());
-        // This sort moves each large message once.
-        messages.sort_by_cached_key(|(to, _)| *to);
-        let (mut messages, mut unsent) = (messages.into_iter().peekable(), Vec::new());
-        while let Some((to, kind)) = messages.next() {
-            let reads_bundles = versions.as_ref().and_then(|it| it.get(&to)) >= Some(&HANDOVER_VERSION);
-            let (mut bytes, mut message) = (kind.encoded_len(), Message::from(kind));
-            while let Some((_, more)) = messages.next_if(|(member, more)| {
-                bytes += more.encoded_len();
-                reads_bundles && *member == to && bytes <= BUNDLE_BYTES
-            }) {
-                if message.more.is_empty() {
-                    message.more.reserve(messages.len().min(63) + 1);
-                }
-                message.more.push(more.into());
-            }
-            if !self.0.shell.tell(to, message.encode_to_vec().into()) {
-                unsent.extend(
-                    message.kind.into_iter().chain(message.more.into_iter().filter_map(|it| it.kind)),
-                );
-            }
-        }
-        unsent
     }
 }
 

@@ -1,4 +1,8 @@
 //! The result of a job for one key, before it has any effect.
+//!
+//! [`Runtime::draft`] makes a draft from the key's value, and [`Draft::run`] runs a program on it. The draft then becomes
+//! an [`Ended`] in one of four ways: [`Draft::committed`], [`Draft::removed_from_log`], [`Draft::in_memory`] or
+//! [`Draft::discarded`].
 
 use std::time::Duration;
 
@@ -32,13 +36,17 @@ pub(super) struct Ended {
 
 #[derive(Clone)]
 pub(super) struct Draft {
+    /// None if the key did not exist.
     before: Option<Whole>,
     /// The size of `before` in its stored form.
     pub(super) bytes_before: usize,
+    /// The key with the changes so far.
     pub(super) slot: Slot,
+    /// The encoded replies of the program.
     pub(super) answer: Bytes,
     /// See [`Done::shared`].
     pub(super) shared: Vec<Bytes>,
+    /// The time that the slot's TTL counts from.
     began: Duration,
     pub(super) declared: Option<Durability>,
     /// A script has created the key after reading that it was missing.
@@ -46,41 +54,23 @@ pub(super) struct Draft {
 }
 
 impl Whole {
-    /// What the home has.
+    /// The value in the home's memory.
     pub(super) fn of(job: &Job) -> Option<Self> {
         Some(Self { value: job.value.clone()?, structure: job.structure.clone() })
     }
 }
 
 impl Runtime {
+    /// A draft of the key whose value is `before`. It includes the job's plain write, but no program has run yet.
     pub(super) fn draft(&self, job: &Job, before: Option<Whole>) -> Draft {
         let began = clock::now();
-        let value = before.as_ref().map(|before| &before.value);
-        let left = value.and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
         let declared = self.0.declared.durability(&job.key);
-        let is_durable = value.is_some_and(|value| value.revision > 0);
-        let is_misplaced =
-            value.is_some() && declared.is_some_and(|it| (it == Durability::Durable) != is_durable);
+        let mut slot = self.new_slot(job.partition, before.as_ref(), began);
 
-        let has_structures = self.supports_structures(job.partition);
-        let logs_edits =
-            has_structures && is_durable && value.is_some_and(|value| is_collection(&value.bytes));
-        let mut slot = Slot {
-            // See `Runtime::convert`.
-            is_changed: is_misplaced && job.task == Task::Update(Bytes::new()),
-            value: value.map(|value| value.bytes.clone()),
-            ttl_ms: left
-                .map(|left| i64::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i64::MAX).max(1)),
-            unix_ms: unix_ms(),
-            is_durable,
-            value_bytes_max: self.value_bytes_max(),
-            collection_bytes_max: has_structures.then(|| self.0.limits.value_bytes_max()),
-            edit: logs_edits.then(Edit::default),
-            ..Slot::default()
-        };
-        if let Some(structure) = before.as_ref().and_then(|before| before.structure.as_ref()) {
-            large::fill(&mut slot, structure);
-        }
+        // The empty update of `Runtime::convert` counts as a change if the key is not stored as it is declared.
+        let contradicts_key = |durability: Durability| (durability == Durability::Durable) != slot.is_durable;
+        let is_misplaced = before.is_some() && declared.is_some_and(contradicts_key);
+        slot.is_changed = is_misplaced && job.task == Task::Update(Bytes::new());
 
         let draft = Draft {
             before,
@@ -94,9 +84,37 @@ impl Runtime {
         };
         draft.write(&job.task)
     }
+
+    /// The key as commands see it.
+    fn new_slot(&self, partition: u32, before: Option<&Whole>, now: Duration) -> Slot {
+        let value = before.map(|before| &before.value);
+        let expires_at = value.and_then(|value| value.expires_at);
+        let is_durable = value.is_some_and(|value| value.revision > 0);
+
+        // For a durable collection, the log can take an edit instead of the whole value.
+        let has_structures = self.supports_structures(partition);
+        let logs_edits =
+            has_structures && is_durable && value.is_some_and(|value| is_collection(&value.bytes));
+
+        let mut slot = Slot {
+            value: value.map(|value| value.bytes.clone()),
+            ttl_ms: expires_at.map(|expires_at| remaining_ms(expires_at, now)),
+            unix_ms: unix_ms(),
+            is_durable,
+            value_bytes_max: self.value_bytes_max(),
+            collection_bytes_max: has_structures.then(|| self.0.limits.value_bytes_max()),
+            edit: logs_edits.then(Edit::default),
+            ..Slot::default()
+        };
+        if let Some(structure) = before.and_then(|before| before.structure.as_ref()) {
+            large::fill(&mut slot, structure);
+        }
+        slot
+    }
 }
 
 impl Draft {
+    /// Applies a plain write. Other tasks change nothing here.
     pub(super) fn write(mut self, task: &Task) -> Self {
         if let Task::Write { value, ttl_ms } = task {
             self.slot.replace(value.clone());
@@ -130,11 +148,14 @@ impl Draft {
 
     pub(super) fn becomes_durable(&self) -> bool {
         let is_conditional = self.slot.becomes_durable || self.is_conditional;
-        self.declared.map_or(is_conditional, |it| it == Durability::Durable)
+        self.declared.map_or(is_conditional, |declared| declared == Durability::Durable)
     }
 
+    /// Whether it changes a durable key, or makes a key durable.
     pub(super) fn needs_log(&self) -> bool {
-        self.slot.is_changed && (self.revision() > 0 || (self.becomes_durable() && self.slot.value.is_some()))
+        let was_durable = self.revision() > 0;
+        let is_made_durable = self.becomes_durable() && self.slot.value.is_some();
+        self.slot.is_changed && (was_durable || is_made_durable)
     }
 
     /// Whether it is a new, undeclared key that resembles cached data. In a full room, it is evictable.
@@ -143,7 +164,7 @@ impl Draft {
         self.revision() == 0 && self.declared.is_none() && resembles_data
     }
 
-    /// With an edit, the put has no value.
+    /// What the log needs for this change. With an edit, the put has no value.
     pub(super) fn put(&self, name: &str) -> (Put, Option<Edit>) {
         let edit = self.slot.logged_edit().cloned();
         let put = Put {
@@ -155,6 +176,7 @@ impl Draft {
         (put, edit)
     }
 
+    /// The put that removes the key from the log.
     pub(super) fn removal(&self, name: &str) -> Put {
         Put { name: name.to_owned(), revision: self.revision(), ..Put::default() }
     }
@@ -178,6 +200,7 @@ impl Draft {
         ended
     }
 
+    /// Ends the draft without the log.
     pub(super) fn in_memory(self) -> Ended {
         if !self.slot.is_changed {
             return self.only_read();
@@ -213,4 +236,10 @@ impl Draft {
         }
         self.discarded()
     }
+}
+
+/// Rounded up, and at least 1, because the key still exists for this job.
+fn remaining_ms(expires_at: Duration, now: Duration) -> i64 {
+    let millis = expires_at.saturating_sub(now).as_micros().div_ceil(1000);
+    i64::try_from(millis).unwrap_or(i64::MAX).max(1)
 }

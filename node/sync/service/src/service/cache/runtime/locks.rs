@@ -26,7 +26,7 @@ pub(in crate::service) struct LockedKeys {
 }
 
 impl Runtime {
-    /// Whether all members do. Waits for that a little after a start, unless an older member is connected.
+    /// Whether all members support transactions. Waits for that a little after a start, unless an older member is connected.
     pub(in crate::service) async fn supports_transactions(&self) -> bool {
         let deadline = (clock::now() + TIMEOUT / 2).min(self.0.started_at + CATCH_UP_TIME);
         let has_level = |partition: u16| self.0.log.has_level(partition.into(), TRANSACTION_LEVEL);

@@ -1,4 +1,7 @@
 //! Reads and writes the [durable keys](quartet_redis::durable) of the partitions that this member leads.
+//!
+//! A new home first [opens](Log::open) an *epoch*. Each put carries it, and the log refuses puts of other epochs. So a late
+//! put of an earlier home cannot change a value that the new one has read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -64,9 +67,11 @@ impl Log {
         if !self.is_supported(partition) || self.epoch(partition, term).is_some() {
             return true;
         }
+
         // An epoch that was read after the end of the term could be that of a later home.
         let read = self.query(partition, "").await.ok().filter(|_| self.leads(partition, term));
         let Some(Answer { epoch, .. }) = read else { return false };
+
         let opened = self.execute(partition, Command { open: Some(epoch), put: None }).await;
         let Some(opened) = opened.ok().filter(|answer| answer.verdict() == Verdict::Done) else {
             return false;
@@ -75,6 +80,7 @@ impl Log {
         true
     }
 
+    /// Reads a durable key that the home's memory lacks.
     pub(super) async fn load(&self, job: &Job) -> Result<Option<Whole>, Refusal> {
         let since = clock::now();
         let answer = self.query(job.partition, &job.key).await.map_err(|_| Refusal::NotHome)?;
@@ -83,6 +89,7 @@ impl Log {
             self.execute(job.partition, Command::default()).await.map_err(|_| Refusal::NotHome)?;
             return Ok(None);
         }
+
         let whole = self.copy(job.partition, &job.key, since, answer);
         match whole {
             // The key has expired since the query, or another member has answered it.
@@ -96,6 +103,7 @@ impl Log {
     pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Whole>, Refusal> {
         let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
         let put = Put { epoch, ..put };
+
         let since = clock::now();
         match self.execute(job.partition, Command { open: None, put: Some(put) }).await {
             Ok(answer) => check(answer.verdict()).map(|()| self.copy(job.partition, &job.key, since, answer)),
@@ -150,6 +158,7 @@ impl Log {
         (revision > 0).then_some(Whole { value: Value { bytes: value, expires_at, revision }, structure })
     }
 
+    /// The refusal for a failed put. If its outcome is unknown, this waits until a later command is applied or the term ends.
     async fn refusal(&self, job: &Job, error: NotExecuted) -> Refusal {
         match error {
             NotExecuted::Failed(Failure::Full | Failure::NoSpace) => Refusal::Full,
@@ -190,11 +199,11 @@ impl Log {
         standings
             .borrow()
             .get(&group(partition))
-            .is_some_and(|it| it.role == Role::Leader && it.term.0 == term)
+            .is_some_and(|standing| standing.role == Role::Leader && standing.term.0 == term)
     }
 
     fn epoch(&self, partition: u32, term: u64) -> Option<u64> {
-        self.epochs().get(&partition).filter(|(of, _)| *of == term).map(|(_, epoch)| *epoch)
+        self.epochs().get(&partition).filter(|(opened_in, _)| *opened_in == term).map(|(_, epoch)| *epoch)
     }
 
     fn epochs(&self) -> MutexGuard<'_, HashMap<u32, (u64, u64)>> {

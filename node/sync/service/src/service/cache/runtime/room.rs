@@ -38,54 +38,19 @@ impl Room {
 }
 
 impl Runtime {
-    pub(in crate::service) async fn follow_capacity(&self) {
-        loop {
-            tokio::time::sleep(POLL).await;
-            if let bytes @ 1.. = self.0.shell.report().await.capacity_bytes {
-                self.0.room.capacity_bytes.store(bytes.min(self.0.room.state_bytes_max), Ordering::Relaxed);
-            }
+    /// Whether a new key fits the room. If not, the member warns.
+    pub(super) fn check_room(&self, partition: u32, name: &str, value_bytes: usize) -> bool {
+        let fits = self.used_bytes(partition) + counted_bytes(name, value_bytes) <= self.room_bytes();
+        if !fits {
+            self.mark_full(partition);
         }
+        fits
     }
 
-    /// The keys that use most of the room, if a partition that this member leads is full or almost full.
-    pub(in crate::service) fn filling_pattern(&self) -> Option<String> {
-        let last = *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = last.filter(|(_, at)| clock::now() < *at + WARN_FOR).map(|(partition, _)| partition);
-        let led = (0..self.0.shell.groups()?).filter(|group| self.0.shell.leads(GroupId(*group)));
-        let full = led.map(u32::from).find(|it| self.used_bytes(*it) > self.room_bytes() / 10 * 9);
-        Some(self.0.log.keys(full.or(recent)?)?.largest_pattern())
-    }
-
-    /// The message of the condition `DurableKeysFull`.
-    pub(in crate::service) fn warning(&self) -> Option<String> {
-        let advice = match self.filling_pattern()?.as_str() {
-            "*" => {
-                "The keys have no common prefix. Add those that may be lost to cache.evictableKeys, or".into()
-            }
-            pattern => format!(
-                "The keys \"{pattern}\" use the most. If they may be lost, add this pattern to cache.evictableKeys. \
-                 Otherwise add it to cache.durableKeys, and"
-            ),
-        };
-        Some(format!("{DURABLE_KEYS_FULL} {advice} increase cache.maxBytes."))
-    }
-
-    /// A client has completed a fill of this key. The key stays durable if the request fails.
-    pub(in crate::service) async fn filled(&self, name: &str, value: Bytes) {
-        if let Some(partition) = self.partition(name).filter(|it| self.is_excess_fill(*it, name, &value)) {
-            let program = Program { demote: Some(Demote { filled: Some(value) }), ..Program::default() };
-            self.update(partition, name, program.encode_to_vec().into()).await;
-        }
-    }
-
-    /// Whether the key of a fill has not fitted the room, and is evictable.
-    pub(super) fn is_excess_fill(&self, partition: u32, name: &str, value: &[u8]) -> bool {
-        let room = self.room_bytes();
-        // One of a few keys could still be a lock, unless names are so varied that all families are rare.
-        let is_flood = |usage: &Usage| {
-            usage.bytes > room && (usage.rank(name, value) == 0 || usage.rare_bytes > room / 4)
-        };
-        !is_short(value) && self.0.declared.durability(name).is_none() && self.with_usage(partition, is_flood)
+    /// Makes the member [warn](Self::warning) for a while.
+    pub(super) fn mark_full(&self, partition: u32) {
+        *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((partition, clock::now()));
     }
 
     /// The room of one partition. It leaves half of the capacity to queues and locks.
@@ -109,30 +74,68 @@ impl Runtime {
         })
     }
 
-    /// Whether a new key fits the room. If not, the member warns.
-    pub(super) fn check_room(&self, partition: u32, name: &str, value_bytes: usize) -> bool {
-        let fits = self.used_bytes(partition) + counted_bytes(name, value_bytes) <= self.room_bytes();
-        if !fits {
-            self.mark_full(partition);
-        }
-        fits
-    }
-
-    pub(super) fn mark_full(&self, partition: u32) {
-        *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((partition, clock::now()));
-    }
-
     pub(super) fn used_bytes(&self, partition: u32) -> u64 {
         self.with_usage(partition, |usage| usage.bytes)
+    }
+
+    /// While the usage is not known, the room counts as empty, so that no key becomes evictable.
+    pub(super) fn with_usage<T>(&self, partition: u32, read: impl FnOnce(&Usage) -> T) -> T {
+        read(&self.0.log.keys(partition).unwrap_or_default().usage())
     }
 
     fn of_partition(&self, bytes: u64) -> u64 {
         bytes / u64::from(self.0.shell.groups().unwrap_or(1).max(1))
     }
 
-    /// While the usage is not known, the room counts as empty, so that no key becomes evictable.
-    pub(super) fn with_usage<T>(&self, partition: u32, read: impl FnOnce(&Usage) -> T) -> T {
-        read(&self.0.log.keys(partition).unwrap_or_default().usage())
+    /// A client has completed a fill of this key. The key stays durable if the request fails.
+    pub(in crate::service) async fn filled(&self, name: &str, value: Bytes) {
+        let Some(partition) = self.partition(name) else { return };
+        if self.is_excess_fill(partition, name, &value) {
+            let program = Program { demote: Some(Demote { filled: Some(value) }), ..Program::default() };
+            self.update(partition, name, program.encode_to_vec().into()).await;
+        }
+    }
+
+    /// Whether the key of a fill has not fitted the room, and is evictable.
+    pub(super) fn is_excess_fill(&self, partition: u32, name: &str, value: &[u8]) -> bool {
+        let room = self.room_bytes();
+        // One of a few keys could still be a lock, unless names are so varied that all families are rare.
+        let is_flood = |usage: &Usage| {
+            usage.bytes > room && (usage.rank(name, value) == 0 || usage.rare_bytes > room / 4)
+        };
+        !is_short(value) && self.0.declared.durability(name).is_none() && self.with_usage(partition, is_flood)
+    }
+
+    pub(in crate::service) async fn follow_capacity(&self) {
+        loop {
+            tokio::time::sleep(POLL).await;
+            if let bytes @ 1.. = self.0.shell.report().await.capacity_bytes {
+                self.0.room.capacity_bytes.store(bytes.min(self.0.room.state_bytes_max), Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// The message of the condition `DurableKeysFull`.
+    pub(in crate::service) fn warning(&self) -> Option<String> {
+        let advice = match self.filling_pattern()?.as_str() {
+            "*" => {
+                "The keys have no common prefix. Add those that may be lost to cache.evictableKeys, or".into()
+            }
+            pattern => format!(
+                "The keys \"{pattern}\" use the most. If they may be lost, add this pattern to cache.evictableKeys. \
+                 Otherwise add it to cache.durableKeys, and"
+            ),
+        };
+        Some(format!("{DURABLE_KEYS_FULL} {advice} increase cache.maxBytes."))
+    }
+
+    /// The keys that use most of the room, if a partition that this member leads is full or almost full.
+    pub(in crate::service) fn filling_pattern(&self) -> Option<String> {
+        let last = *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = last.filter(|(_, at)| clock::now() < *at + WARN_FOR).map(|(partition, _)| partition);
+        let led = (0..self.0.shell.groups()?).filter(|group| self.0.shell.leads(GroupId(*group)));
+        let full =
+            led.map(u32::from).find(|partition| self.used_bytes(*partition) > self.room_bytes() / 10 * 9);
+        Some(self.0.log.keys(full.or(recent)?)?.largest_pattern())
     }
 }

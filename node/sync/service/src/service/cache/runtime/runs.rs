@@ -18,8 +18,8 @@ use quartet_redis::declared::Durability;
 use quartet_redis::durable::{Probe, Put, counted_bytes};
 use quartet_redis::run::{KeyState, Mode, Report, Run, Stop};
 
+use super::computing::{QUICK_ARGUMENTS_MAX, QUICK_COLLECTION_BYTES_MAX, QUICK_STEPS_MAX, SCRIPT_TIME};
 use super::draft::{Draft, Ended, Whole};
-use super::jobs::{QUICK_ARGUMENTS_MAX, QUICK_COLLECTION_BYTES_MAX, QUICK_STEPS_MAX, SCRIPT_TIME};
 use super::log::ENTRY_BYTES_MAX;
 use super::{Runtime, clock};
 

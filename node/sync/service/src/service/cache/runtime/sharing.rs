@@ -10,8 +10,9 @@ use quartet_cache::job::{Job, Task};
 use quartet_redis::program::Program;
 use quartet_redis::purpose::LOCK_BYTES_MAX;
 
+use super::computing::{SCRIPT_TIME, is_quick};
 use super::draft::Draft;
-use super::jobs::{SCRIPT_TIME, is_quick, program};
+use super::jobs::program;
 use super::{Runtime, clock};
 
 /// How long an entry waits for a turn to run scripts, and then for how long further scripts start.
