@@ -1,8 +1,53 @@
 //! The port for Redis clients. `quartet-redis` has the protocol and the meaning of commands.
 //!
-//! A `connection` reads requests and writes replies. Its `session` checks them and keeps what the client has chosen. A
-//! `batch` sends commands to the `cache`, by key. A `pipeline` does that for small commands that arrived together,
-//! in one `run` for each partition, and a `transaction` for those that must be isolated.
+//! # The path of a command
+//!
+//! This is the full way, which an `MSET` or an `EVAL` takes. The other ways below leave out or replace parts of it.
+//!
+//! 1. [`connection`] reads bytes, parses a request, and reserves memory for it in its share.
+//! 2. [`session`] checks that the client may run the command now. Inside of a MULTI, it only queues the command.
+//! 3. [`batch`] splits the command into steps, and groups them by key.
+//! 4. [`cache`] turns each group into one request: a read, a plain write, or a program.
+//! 5. `Runtime::request_all`, in `service/cache/runtime`, passes the request to the protocol in `quartet-cache`, and
+//!    waits. A copy on this member answers a read at once. Any other request goes to the home, which can be this member.
+//! 6. The home answers reads and plain writes of evictable keys from its memory. For a program or a durable key, its
+//!    runtime runs a job. A write takes effect only after the other members have lost their copies, and a write of a
+//!    durable key only when it is in the partition's log.
+//! 7. The outcome returns the same way. [`cache`] turns it into a reply for each step, and [`batch`] combines these into
+//!    the command's reply. [`connection`] sends it, together with the replies to the requests that arrived with it.
+//!
+//! # The other ways
+//!
+//! The connection tries the first two before stage 2, so most small commands for one key take one of them. A `GET` that
+//! misses and a `SET NX` take the full way if they arrive alone, because they may be part of a fill.
+//!
+//! | way | for | replaces stages | what happens |
+//! |---|---|---|---|
+//! | hit | a `GET` of a small value that this member has | 2 to 7 | the value goes straight into the output: `connection/hits.rs` |
+//! | pipeline | small commands for one key each, and `PUBLISH` | 2 and 3 | they are checked and collected while more arrive, even if there is only one: [`pipeline`]. Then each group goes to stage 4: `connection/pipelined.rs` |
+//! | run | neighboring groups of a pipeline for one partition | 4 | they travel as one request: [`run`] |
+//! | transaction | a MULTI with keys, `RENAME`, `MSETNX` | 3, and 4 if it has several keys | the commands are isolated from other clients: [`transaction`] |
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | step | the part of a command for one key: `MGET a b` has two |
+//! | group | steps for one key that travel and take effect together |
+//! | program | a group, encoded so that the home can execute it |
+//! | run | steps for several keys of one partition, which the home executes in order |
+//! | job | a request that the protocol hands to the home's runtime: a program, a run, or access to a durable key |
+//! | home | the member that leads a key's partition, and stores the key |
+//! | copy | a key's value on another member, valid until its lease ends or the home takes it back |
+//! | fill | a `GET` that misses, a `SET NX`, and another `GET`: the client caches a value, and takes no lock |
+//! | share | a connection's part of the member's memory for requests and replies |
+//! | interruption | the cluster has failed to run a command, or its outcome is unknown; the commands sent behind it are skipped |
+//!
+//! # The other modules
+//!
+//! [`scripts`] finds the script for `EVAL` and its relatives. [`database`] has the commands for a whole database, such as
+//! `SCAN`. [`multi_key`] has `RENAME` and `MSETNX` until all members support transactions. [`memory`] counts a command's
+//! replies towards the share.
 
 mod batch;
 mod cache;
@@ -71,12 +116,14 @@ impl Clients {
 }
 
 impl Service {
-    /// If dropped, it closes all connections.
+    /// Accepts clients. Dropping the future closes all connections.
     pub(super) async fn serve_redis(self: &Arc<Self>) {
         let Some(Settings { listener, security }) = &self.settings.redis else { return };
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = usize::try_from(CONNECTIONS_MAX.min(files / 4)).unwrap_or(0);
-        let (mut connections, mut id) = (JoinSet::new(), 0);
+
+        let mut connections = JoinSet::new();
+        let mut id = 0;
         loop {
             self.redis.connected.store(connections.len(), Ordering::Relaxed);
             let accepted = tokio::select! {
@@ -84,6 +131,7 @@ impl Service {
                 Some(_) = connections.join_next() => continue,
                 accepted = listener.accept() => accepted,
             };
+
             match accepted {
                 Ok((stream, _)) if connections.len() >= connections_max => connection::refuse(stream),
                 Ok((stream, _)) => {
@@ -102,11 +150,14 @@ impl Service {
     pub(super) fn register_redis(&self, registry: &mut Registry) {
         let connections = ConstGauge::new(i64::try_from(self.redis.count()).unwrap_or(i64::MAX));
         registry.register("redis_connections", "Connections of Redis clients to this member", connections);
-        let (full, pattern) = (Family::<[(&str, String); 1], Gauge>::default(), self.cache.filling_pattern());
+
+        let full = Family::<[(&str, String); 1], Gauge>::default();
+        let pattern = self.cache.filling_pattern();
         let is_full = pattern.is_some();
         full.get_or_create(&[("pattern", pattern.unwrap_or_default())]).set(is_full.into());
         let help = "1 if the room for durable keys is full or almost full, with the keys that use the most";
         registry.register("cache_durable_full", help, full);
+
         let bytes: u64 = self.gauges.iter().map(|gauges| gauges.durable_bytes.load(Ordering::Relaxed)).sum();
         let help = "Size of the durable keys of all partitions, as counted towards their limit";
         registry.register(

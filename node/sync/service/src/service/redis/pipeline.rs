@@ -2,14 +2,13 @@
 //!
 //! Neighboring commands for one key form a *group*, which can travel as one program. Neighboring groups for one partition
 //! travel as one [run](super::run), and messages as one list. For reads of several keys, the copies are fetched together,
-//! and then read in order.
+//! and then read in order. This file only forms the groups. `connection/pipelined.rs` sends them.
 
 use bytes::Bytes;
-use quartet_redis::collection::is_head;
 use quartet_redis::command::{Command, Kind, Step};
-use quartet_redis::{Reply, key};
+use quartet_redis::key;
 
-use super::cache::{Attempt, Work, attempt, full, is_read};
+use super::cache::is_read;
 use crate::service::transit::SMALL_BYTES;
 use crate::service::{Service, channels};
 
@@ -38,19 +37,12 @@ pub(super) struct Pipeline {
 
 pub(super) struct Group {
     pub(super) class: Class,
-    /// Empty for messages.
+    /// The key's name in the cache. Empty for messages.
     pub(super) name: String,
     /// None for messages, and before the cluster exists.
-    partition: Option<u32>,
+    pub(super) partition: Option<u32>,
     pub(super) steps: Vec<Step>,
     bytes: usize,
-}
-
-/// The result of one command.
-pub(super) enum Sent {
-    Done(Reply),
-    /// It had no effect, and has to be executed alone.
-    Left(Vec<Bytes>),
 }
 
 /// The class and the name of the key, if the command can be part of a pipeline.
@@ -63,11 +55,12 @@ pub(super) fn classify(
     if size(step) > SMALL_BYTES.min(service.cache.value_bytes_max()) {
         return None;
     }
+
     let class = match (command.name, step.arguments.get(2..)?) {
         ("publish", _) => return channels::check(step).ok().map(|()| (Class::Publishing, String::new())),
         ("del" | "unlink" | "getdel", []) | ("hdel", _) => Class::Deleting,
         ("setnx" | "hsetnx", _) => Class::Conditional,
-        ("set", [_, options @ ..]) if options.iter().any(|it| it.eq_ignore_ascii_case(b"nx")) => {
+        ("set", [_, options @ ..]) if options.iter().any(|option| option.eq_ignore_ascii_case(b"nx")) => {
             Class::Conditional
         }
         ("exists", []) => Class::Reading,
@@ -131,18 +124,6 @@ impl Group {
     }
 }
 
-/// The partition and the number of the groups that can travel as one run. None if the first one is faster alone.
-pub(super) fn first_run(service: &Service, groups: &[Group]) -> Option<(u32, usize)> {
-    let [first, second, ..] = groups else { return None };
-    let partition = first.partition.filter(|_| first.partition == second.partition)?;
-
-    let has_copy = || service.cache.hit(&first.name).is_some_and(|value| !is_head(&value));
-    if !service.cache.supports_structures(partition) || (first.class == Class::Reading && has_copy()) {
-        return None;
-    }
-    Some((partition, groups.iter().take_while(|group| group.partition == first.partition).count()))
-}
-
 /// Removes so many commands from the first groups. Returns how many groups are then empty.
 pub(super) fn remove_first(groups: &mut [Group], mut commands: usize) -> usize {
     for (emptied, group) in groups.iter_mut().enumerate() {
@@ -154,29 +135,6 @@ pub(super) fn remove_first(groups: &mut [Group], mut commands: usize) -> usize {
         }
     }
     groups.len()
-}
-
-/// Executes one group of a pipeline.
-pub(super) async fn send(service: &Service, class: Class, name: &str, steps: Vec<Step>) -> Vec<Sent> {
-    let result = if class == Class::Publishing {
-        service.channels.execute(steps.clone()).await.map(Attempt::Done)
-    } else {
-        let works = [Work { name, steps: &steps, room: SMALL_BYTES, locked: None }];
-        attempt(service, &works, false).await.pop().unwrap_or_else(|| Err(Reply::unknown()))
-    };
-    match result {
-        Ok(Attempt::Done(mut replies)) => {
-            replies.resize_with(steps.len(), Reply::unknown);
-            replies.into_iter().map(Sent::Done).collect()
-        }
-        // Without room for all steps, some may fit alone.
-        Err(error) if steps.len() == 1 || error != full() => {
-            steps.iter().map(|_| Sent::Done(error.clone())).collect()
-        }
-        Err(_) | Ok(Attempt::TooLarge(_)) => {
-            steps.into_iter().map(|step| Sent::Left(step.arguments)).collect()
-        }
-    }
 }
 
 fn size(step: &Step) -> usize {

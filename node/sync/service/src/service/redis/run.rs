@@ -9,12 +9,25 @@ use prost::Message as _;
 use quartet_cache::message::Transaction;
 use quartet_cache::{Failure, Outcome};
 use quartet_redis::Reply;
+use quartet_redis::collection::is_head;
 use quartet_redis::command::{Command, Step};
 use quartet_redis::run::{Action, Mode, Report, Run};
 
 use super::cache::unavailable;
 use super::pipeline::{Class, Group};
 use crate::service::Service;
+
+/// The partition and the number of the first groups that can travel as one run. None if the first one is faster alone.
+pub(super) fn at_start(service: &Service, groups: &[Group]) -> Option<(u32, usize)> {
+    let [first, second, ..] = groups else { return None };
+    let partition = first.partition.filter(|_| first.partition == second.partition)?;
+
+    let has_copy = || service.cache.hit(&first.name).is_some_and(|value| !is_head(&value));
+    if !service.cache.supports_structures(partition) || (first.class == Class::Reading && has_copy()) {
+        return None;
+    }
+    Some((partition, groups.iter().take_while(|group| group.partition == first.partition).count()))
+}
 
 /// Returns the replies to the first commands of the groups. The others had no effect.
 pub(super) async fn send(
@@ -34,15 +47,17 @@ pub(super) async fn send(
         _ => None,
     };
     let Some(report) = report else {
+        // The home may have executed any of the commands.
         let steps = groups.iter().flat_map(|group| &group.steps);
         return steps.map(|step| if writes(step) { Reply::unknown() } else { unavailable() }).collect();
     };
 
     let replies = report.replies.into_replies();
-    count(service, groups, &replies);
+    count_in_metrics(service, groups, &replies);
     replies
 }
 
+/// The protocol carries a run as a transaction without locks. An action names its key by its position in `keys`.
 fn transaction(groups: &[Group], reply_bytes_max: usize) -> Transaction {
     let mut keys = Vec::with_capacity(groups.len());
     let mut is_written = Vec::with_capacity(groups.len());
@@ -74,9 +89,10 @@ fn writes(step: &Step) -> bool {
     Command::of(&step.arguments).is_ok_and(|command| command.writes)
 }
 
-fn count(service: &Service, groups: &[Group], replies: &[Reply]) {
+fn count_in_metrics(service: &Service, groups: &[Group], replies: &[Reply]) {
     let steps = groups.iter().flat_map(|group| group.steps.iter().map(|step| (group.class, step)));
-    let (mut reads, mut puts) = (0, 0);
+    let mut reads = 0;
+    let mut puts = 0;
     for ((class, step), reply) in steps.zip(replies) {
         let is_put = class == Class::Plain && ["set", "setex", "psetex"].iter().any(|name| step.is(name));
         puts += u64::from(is_put && matches!(reply, Reply::Status(_)));

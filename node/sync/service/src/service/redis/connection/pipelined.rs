@@ -3,35 +3,44 @@
 use std::io;
 use std::time::Duration;
 
-use futures::FutureExt;
-use tokio::io::AsyncReadExt;
+use bytes::Bytes;
+use quartet_redis::Reply;
+use quartet_redis::command::Step;
 use tokio::time::Instant;
 
-use super::{Connection, OWN_BYTES, REQUEST_COPIES};
+use super::{Connection, REQUEST_COPIES};
 use crate::service::Service;
-use crate::service::redis::cache::{fetch_copies, is_interruption, skipped};
-use crate::service::redis::pipeline::{self, Class, GROUP_STEPS_MAX, Group, Sent};
+use crate::service::redis::cache::{Attempt, Work, attempt, fetch_copies, full, is_interruption, skipped};
+use crate::service::redis::pipeline::{self, Class, GROUP_STEPS_MAX, Group};
 use crate::service::redis::run;
 use crate::service::transit::SMALL_BYTES;
 
-/// Copies that are fetched together: the first number if there is memory for it.
+/// How many copies are fetched together. The second number applies if there is no memory for the first.
 const FETCHED_KEYS: [usize; 2] = [256, 64];
 /// The memory that a group of a run needs at its home.
 const RUN_GROUP_BYTES: usize = 2 << 10;
 const RUN_REPLY_BYTES_MAX: usize = 256 << 10;
 /// A run of so many groups needs no more memory than any connection may have.
 const SHORT_RUN_GROUPS: usize = 16;
-/// After a run that has done fewer commands than this, so many groups go one by one.
+/// After a run that has done fewer commands than this, up to [`GROUPS_ALONE`] groups go one by one.
 const RUN_PROGRESS_MIN: usize = 8;
 const GROUPS_ALONE: usize = 64;
 /// See [`Connection::must_try_home`].
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The result of one command.
+enum Sent {
+    Done(Reply),
+    /// It had no effect, and has to be executed alone.
+    Left(Vec<Bytes>),
+}
 
 impl Connection {
     pub(super) async fn send_pipeline(&mut self, service: &Service) -> io::Result<()> {
         if self.pipeline.is_empty() {
             return Ok(());
         }
+
         self.sending_bytes = REQUEST_COPIES * self.pipeline.bytes();
         let groups = std::mem::take(&mut self.pipeline).groups;
         Box::pin(self.send_groups(service, groups)).await?;
@@ -39,58 +48,34 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads what has already arrived, so that it joins the pipeline. Returns whether there was something.
-    pub(super) fn reads_more(&mut self) -> io::Result<bool> {
-        if !self.pipeline.expects_more() || self.input.len() >= OWN_BYTES {
-            return Ok(false);
-        }
-        self.input.reserve_exact(OWN_BYTES - self.input.len());
-        self.read_at_once()
-    }
-
-    /// Ends an interruption when no more input has arrived. Returns whether it has read some.
-    pub(super) fn skips_more(&mut self) -> io::Result<bool> {
-        if !self.input.is_empty() {
-            return Ok(false);
-        }
-        self.session.is_interrupted = self.read_at_once()?;
-        Ok(self.session.is_interrupted)
-    }
-
-    fn read_at_once(&mut self) -> io::Result<bool> {
-        let read = tokio::task::unconstrained(self.reader.read_buf(&mut self.input)).now_or_never();
-        Ok(read.transpose()?.is_some_and(|count| count > 0))
-    }
-
+    /// Each turn executes the first of the remaining groups in the fastest way: as hits, as a run, or one group alone.
     async fn send_groups(&mut self, service: &Service, mut groups: Vec<Group>) -> io::Result<()> {
+        // All three are positions in `groups`.
         let mut next = 0;
         let mut fetched_until = 0;
         let mut alone_until = 0;
+
         while next < groups.len() {
             let rest = &mut groups[next..];
             if next >= fetched_until && !self.session.is_interrupted {
                 fetched_until = next + self.fetch_reads(service, rest).await;
             }
 
-            if let answered @ 1.. = self.answer_groups_of_hits(rest) {
-                next += answered;
+            let hits = self.answer_groups_of_hits(rest);
+            if hits > 0 {
+                next += hits;
                 self.flush_if_due().await?;
-                continue;
-            }
-
-            let may_run = next >= alone_until && !self.session.is_interrupted;
-            match may_run.then(|| pipeline::first_run(service, rest)).flatten() {
-                Some((partition, length)) if !self.must_try_home(&rest[..length]) => {
-                    let done = self.send_run(service, partition, &rest[..length]).await?;
-                    if done < length.min(RUN_PROGRESS_MIN) {
-                        alone_until = next + length.min(GROUPS_ALONE);
-                    }
-                    next += pipeline::remove_first(rest, done);
+            } else if next >= alone_until
+                && let Some((partition, length)) = self.choose_run(service, rest)
+            {
+                let done_commands = self.send_run(service, partition, &rest[..length]).await?;
+                if done_commands < length.min(RUN_PROGRESS_MIN) {
+                    alone_until = next + length.min(GROUPS_ALONE);
                 }
-                _ => {
-                    self.send_group(service, &mut rest[0]).await?;
-                    next += 1;
-                }
+                next += pipeline::remove_first(rest, done_commands);
+            } else {
+                self.send_group(service, &mut rest[0]).await?;
+                next += 1;
             }
         }
         Ok(())
@@ -110,6 +95,18 @@ impl Connection {
         count
     }
 
+    /// The partition and the number of the first groups, if they should go as a run now.
+    fn choose_run(&mut self, service: &Service, groups: &[Group]) -> Option<(u32, usize)> {
+        if self.session.is_interrupted {
+            return None;
+        }
+        let (partition, length) = run::at_start(service, groups)?;
+        if self.must_try_home(&groups[..length]) {
+            return None;
+        }
+        Some((partition, length))
+    }
+
     /// If a home has failed, all writes of a run have an unknown outcome. So after a pause, a long run begins with one
     /// group alone: if that fails, the client learns that the others had no effect.
     fn must_try_home(&mut self, run: &[Group]) -> bool {
@@ -119,7 +116,7 @@ impl Connection {
         self.ran_at.replace(Instant::now()).is_none_or(|before| before.elapsed() > ANSWER_AGE_MAX)
     }
 
-    /// Returns how many commands have got their replies.
+    /// Sends fewer groups if memory is short. Returns how many commands have got their replies.
     async fn send_run(
         &mut self,
         service: &Service,
@@ -152,7 +149,7 @@ impl Connection {
         let results = if self.session.is_interrupted {
             steps.iter().map(|_| Sent::Done(skipped())).collect()
         } else {
-            pipeline::send(service, group.class, &group.name, steps).await
+            execute_group(service, group.class, &group.name, steps).await
         };
         self.write_results(results).await
     }
@@ -173,11 +170,28 @@ impl Connection {
         }
         Ok(())
     }
+}
 
-    async fn flush_if_due(&mut self) -> io::Result<()> {
-        if self.output.len() >= OWN_BYTES || self.has_late_replies() {
-            self.flush().await?;
+/// Returns a result for each step.
+async fn execute_group(service: &Service, class: Class, name: &str, steps: Vec<Step>) -> Vec<Sent> {
+    let result = if class == Class::Publishing {
+        service.channels.execute(steps.clone()).await.map(Attempt::Done)
+    } else {
+        let works = [Work { name, steps: &steps, room: SMALL_BYTES, locked: None }];
+        attempt(service, &works, false).await.pop().unwrap_or_else(|| Err(Reply::unknown()))
+    };
+
+    match result {
+        Ok(Attempt::Done(mut replies)) => {
+            replies.resize_with(steps.len(), Reply::unknown);
+            replies.into_iter().map(Sent::Done).collect()
         }
-        Ok(())
+        // Without room for all steps, some may fit alone.
+        Err(error) if steps.len() == 1 || error != full() => {
+            steps.iter().map(|_| Sent::Done(error.clone())).collect()
+        }
+        Err(_) | Ok(Attempt::TooLarge(_)) => {
+            steps.into_iter().map(|step| Sent::Left(step.arguments)).collect()
+        }
     }
 }

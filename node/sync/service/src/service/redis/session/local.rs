@@ -6,7 +6,8 @@ use quartet_redis::operation::number;
 use quartet_redis::request::integer;
 use quartet_redis::{Reply, key};
 
-use super::{Access, Login, Session, no_auth, unknown_subcommand};
+use super::access::{Access, Login, no_auth};
+use super::{Session, unknown_subcommand};
 
 /// The version whose replies these are. Clients choose their commands by it.
 const REDIS_VERSION: &str = "7.0.0";
