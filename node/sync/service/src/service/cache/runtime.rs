@@ -39,6 +39,7 @@
 //! | job | a request that the home's `Cache` hands to the runtime |
 //! | draft | a key as a job would leave it; dropping the draft undoes the job |
 //! | slot | the part of a draft that commands read and change: the value and its TTL |
+//! | structure, head | a large collection keeps its elements in a structure; its value is only a head, without them |
 //! | log | the Raft log of a partition, and the state that it has built |
 //! | durable, evictable | a durable key is in the log; an evictable key is only in memory, and may be lost |
 //! | declared | the key matches `cache.durableKeys` or `cache.evictableKeys` |

@@ -28,12 +28,17 @@
 //! | run | neighboring groups of a pipeline for one partition | 4 | they travel as one request: [`run`] |
 //! | transaction | a MULTI with keys, `RENAME`, `MSETNX` | 3, and 4 if it has several keys | the commands are isolated from other clients: [`transaction`] |
 //!
+//! So an `INCR` usually takes the pipeline, and continues at stage 4 as a program. Several `GET`s are answered as hits up
+//! to the first one that is no hit. That one and the rest join the pipeline, which fetches the missing copies together and
+//! then tries them as hits again. Only a `GET` that is still no hit goes to stage 4 or into a run.
+//!
 //! # Terms
 //!
 //! | term | meaning |
 //! |---|---|
 //! | step | the part of a command for one key: `MGET a b` has two |
 //! | group | steps for one key that travel and take effect together |
+//! | plain write | a group of one simple `SET` or `DEL`, which travels as the new value instead of a program |
 //! | program | a group, encoded so that the home can execute it |
 //! | run | steps for several keys of one partition, which the home executes in order |
 //! | job | a request that the protocol hands to the home's runtime: a program, a run, or access to a durable key |
@@ -41,6 +46,7 @@
 //! | copy | a key's value on another member, valid until its lease ends or the home takes it back |
 //! | fill | a `GET` that misses, a `SET NX`, and another `GET`: the client caches a value, and takes no lock |
 //! | share | a connection's part of the member's memory for requests and replies |
+//! | room | in [`cache::Work`] and [`batch`], the memory for a key's replies; in an `OOM` from the home, usually the space for durable keys |
 //! | interruption | the cluster has failed to run a command, or its outcome is unknown; the commands sent behind it are skipped |
 //!
 //! # The other modules

@@ -21,8 +21,11 @@ const GROUP_BYTES_MAX: usize = 32 << 10;
 /// A group has commands of one class, because a program decides only once whether its key is durable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
+    /// A command of no other class, such as `SET` or `INCR`. It need not be a plain write.
     Plain,
+    /// A command that a copy of the key can answer.
     Reading,
+    /// `SET NX`, `SETNX` and `HSETNX`.
     Conditional,
     Deleting,
     Publishing,

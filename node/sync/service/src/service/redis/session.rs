@@ -86,6 +86,8 @@ impl Session {
         }
     }
 
+    /// Executes a command on the full way, or queues it inside of a MULTI.
+    ///
     /// `share` covers the request, and grows with the reply. None if the [`Subscriber`] has the replies.
     pub(super) async fn execute(&mut self, arguments: Vec<Bytes>, share: &mut Share) -> Option<Reply> {
         self.update_access();

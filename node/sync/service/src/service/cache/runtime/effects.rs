@@ -1,6 +1,7 @@
 //! Executes the [effects](Effect) that a call of the cache leaves.
 //!
 //! Jobs and confirmations start while the cache is locked. Answers and messages leave after it is unlocked.
+//! A [confirmation](Runtime::confirm) checks with a quorum that this member still leads a partition.
 
 use std::collections::VecDeque;
 use std::sync::MutexGuard;

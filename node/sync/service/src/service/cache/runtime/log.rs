@@ -99,7 +99,7 @@ impl Log {
         }
     }
 
-    /// Sets the epoch of `put`. Returns the value, without its bytes.
+    /// Writes `put` in this home's epoch, and waits until it is committed. Returns the stored value, without its bytes.
     pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Whole>, Refusal> {
         let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
         let put = Put { epoch, ..put };
@@ -149,7 +149,8 @@ impl Log {
         }
     }
 
-    /// Counts from the time of the request, so that the copy expires before the key.
+    /// The log's answer as a value for the home's memory. Its TTL counts from `since`, the time of the request, so that
+    /// it expires before the key in the log.
     fn copy(&self, partition: u32, name: &str, since: Duration, answer: Answer) -> Option<Whole> {
         let Answer { revision, ttl_ms, value, .. } = answer;
         let expires_at =

@@ -22,6 +22,7 @@ impl Connection {
     ) -> usize {
         let input = &self.input[start..];
         let Some(first_key) = key_of_get(input, first_arguments) else { return 0 };
+        // A hit must not overtake the commands that wait in the pipeline.
         if !self.pipeline.is_empty() || !self.session.takes_hits() {
             return 0;
         }

@@ -31,7 +31,7 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 /// The result of one command.
 enum Sent {
     Done(Reply),
-    /// It had no effect, and has to be executed alone.
+    /// The command had no effect, and has to take the full way through `Session::execute`.
     Left(Vec<Bytes>),
 }
 
@@ -48,7 +48,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Each turn executes the first of the remaining groups in the fastest way: as hits, as a run, or one group alone.
+    /// Each turn executes one or more groups from the front in the fastest way: as hits, as a run, or one group alone.
+    /// The copies for reads are fetched first, so that GETs become hits.
     async fn send_groups(&mut self, service: &Service, mut groups: Vec<Group>) -> io::Result<()> {
         // All three are positions in `groups`.
         let mut next = 0;
@@ -186,7 +187,7 @@ async fn execute_group(service: &Service, class: Class, name: &str, steps: Vec<S
             replies.resize_with(steps.len(), Reply::unknown);
             replies.into_iter().map(Sent::Done).collect()
         }
-        // Without room for all steps, some may fit alone.
+        // If the home has no room for the whole group, single steps may still fit. Any other error is final.
         Err(error) if steps.len() == 1 || error != full() => {
             steps.iter().map(|_| Sent::Done(error.clone())).collect()
         }

@@ -48,7 +48,7 @@ impl Session {
 
     /// The class and the name of the key, if the command may join the pipeline. Otherwise it needs [`Self::execute`].
     ///
-    /// `is_alone`: no other request has arrived with it.
+    /// `is_alone`: the pipeline is empty, and the input has nothing behind this request.
     pub(in crate::service::redis) fn classify(
         &mut self,
         step: &Step,
