@@ -194,7 +194,7 @@ async fn each_command_of_a_pipeline_decides_its_own_durability_and_room() {
 const COUNTING_SCRIPT: &str = "local\tn=redis.call('HINCRBY',KEYS[1],'n',1);\
     if\tARGV[1]=='grow'\tthen\tredis.call('HSET',KEYS[1],n,('x'):rep(3000))\tend;\
     if\tARGV[1]=='fail'\tthen\terror({err='FAILED:'..n})\tend;\
-    if\tARGV[1]=='exceed'\tthen\treturn\t('x'):rep(17*2^20)\tend;\
+    if\tARGV[1]=='exceed'\tthen\tlocal\ts='x';while\ttrue\tdo\ts=s..s\tend\tend;\
     return\tn";
 
 #[tokio::test]
