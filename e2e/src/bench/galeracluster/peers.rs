@@ -168,8 +168,8 @@ impl Peer<'_> {
             if is_first {
                 stage.exec(self.name, &command).await?;
             }
-            let state = status(&mut account.connect().await?, "wsrep_local_state_comment").await?;
-            ensure!(!self.has_galera || state == "Synced", "it is {state}");
+            let local_state = status(&mut account.connect().await?, "wsrep_local_state_comment").await?;
+            ensure!(!self.has_galera || local_state == "Synced", "it is {local_state}");
             Ok(())
         })
         .await?;

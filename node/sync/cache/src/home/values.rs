@@ -20,7 +20,7 @@ pub(super) struct Values {
     partitions: BTreeMap<u32, Lru<Stored>>,
     bytes_max: usize,
     expiring: BTreeSet<(Duration, String)>,
-    /// By partition.
+    /// The window of each partition that is being scanned.
     windows: BTreeMap<u32, Window>,
     pub(super) is_durable: Option<IsDurable>,
     pub(super) is_declared: Option<IsDeclared>,

@@ -23,7 +23,7 @@ impl Entries {
         self.by_name.get(name)
     }
 
-    /// In the order of their names.
+    /// All keys, in the order of their names.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Kept)> {
         self.by_name.iter().map(|(name, kept)| (&**name, kept))
     }

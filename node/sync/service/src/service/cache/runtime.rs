@@ -206,7 +206,9 @@ impl Runtime {
         let mut state = self.0.state();
         let now = clock::now();
         if keys.len() > 1 {
-            keys.iter().for_each(|key| state.cache.prepare_hit(key));
+            for key in keys {
+                state.cache.prepare_hit(key);
+            }
         }
 
         let is_taken = |key: &&&str| state.cache.borrow_hit(now, key).is_some_and(|value| take(value));
