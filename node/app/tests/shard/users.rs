@@ -66,7 +66,9 @@ pub(super) fn set_rights(cluster: &Cluster, users: &[(&str, Access, ExtraRights)
         added.add_extra_rights(name, extra.clone());
     }
     edit(cluster, &format!("passwords/{}", additions::FILE), |all| {
-        (all["users"], all["extraRights"]) = (json!(added.users), json!(added.extra_rights));
+        for field in ["users", "extraRights"] {
+            all[field] = json!(added)[field].take();
+        }
     });
     edit(cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
 

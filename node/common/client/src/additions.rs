@@ -6,8 +6,9 @@
 //! - A field that a member does not know, or whose value it cannot read, keeps its default.
 //! - An [`Entry`], such as a user, is refused whole, because the unknown part may be a restriction.
 //!
-//! To add a setting, add a field to [`Additions`] whose default is the earlier behavior. The operator writes only fields
-//! that differ from their defaults. Do not use `skip_serializing_if`: a member would report such a field as unknown.
+//! To add a setting, add a private field to [`Additions`] whose default is the earlier behavior, and methods for it. The
+//! operator writes only fields that differ from their defaults. Do not use `skip_serializing_if`: a member would report
+//! such a field as unknown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +31,7 @@ pub struct Additions {
     pub users: BTreeMap<String, Entry<UserAccess>>,
     /// What users of both databases may do besides their level. It is not a part of `users`, because a member that
     /// does not know these rights would refuse the whole user.
-    pub extra_rights: BTreeMap<String, Entry<ExtraRights>>,
+    extra_rights: BTreeMap<String, Entry<ExtraRights>>,
     /// `import.accept`.
     pub import_accept: Vec<String>,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
@@ -65,6 +66,14 @@ impl Additions {
     /// The user's extra rights. It has none if they are not understood.
     pub fn extra_rights_of(&self, user: &str) -> ExtraRights {
         self.extra_rights.get(user).and_then(Entry::known).cloned().unwrap_or_default()
+    }
+
+    /// The extra rights of all users, as far as they are understood.
+    pub fn extra_rights_mut(&mut self) -> impl Iterator<Item = &mut ExtraRights> {
+        self.extra_rights.values_mut().filter_map(|entry| match entry {
+            Entry::Known(rights) => Some(rights),
+            Entry::Refused(_) => None,
+        })
     }
 
     /// Records the user's extra rights, if it has any.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quartet_client::additions::{Additions, Entry};
+use quartet_client::additions::Additions;
 use quartet_client::galera::{Privileges, SchemaReport, passwords};
 use quartet_supervise::files;
 
@@ -176,10 +176,8 @@ fn read_rights(
         return Err("the settings of users have changed".to_owned());
     }
 
-    for entry in additions.extra_rights.values_mut() {
-        if let Entry::Known(rights) = entry {
-            names.convert(rights.also_databases.iter_mut());
-        }
+    for rights in additions.extra_rights_mut() {
+        names.convert(rights.also_databases.iter_mut());
     }
     Ok((privileges.map(|privileges| names.convert_privileges(privileges)), additions))
 }
