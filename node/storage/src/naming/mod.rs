@@ -73,6 +73,7 @@ impl Naming {
         }
 
         let own = self.queue.tally(self.view.node);
+        let staying = self.nodes.keys().filter(|node| !self.layout.is_leaving(**node));
         for (count, value) in [
             (&counts.files, self.files.named() as u64),
             (&counts.objects, self.buckets.objects.len() as u64),
@@ -83,6 +84,7 @@ impl Naming {
             (&counts.lost, self.lost()),
             (&counts.held, totals.held.get(usize::from(self.view.node)).copied().unwrap_or(0)),
             (&counts.emptied, self.emptied().count().into()),
+            (&counts.staying_queue, staying.map(|node| self.queue.len_of(*node) as u64).sum()),
             (&counts.own_pending, (self.queue.len_of(self.view.node) - own.failed) as u64),
             (&counts.own_refill, (own.refill - own.failed) as u64),
             (&counts.queue, self.queue.len() as u64),

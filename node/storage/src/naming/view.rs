@@ -63,6 +63,8 @@ pub struct Counts {
     pub held: AtomicU64,
     /// Leaving members that can be forgotten.
     pub emptied: AtomicU64,
+    /// Missing copies of the members that are not leaving.
+    pub staying_queue: AtomicU64,
     /// Missing copies of each member for which no attempt has failed.
     pub(crate) untried: PerNode,
     /// Missing copies of this member, except those that keep failing.
