@@ -2,6 +2,7 @@
 
 mod client;
 mod random;
+mod scripts;
 
 use quartet_test_support::{Cluster, MEMBERS, Signal, sized, until, until_true};
 

@@ -39,6 +39,16 @@ impl Client {
         self.read()
     }
 
+    /// For arguments with spaces or quotes, which a line cannot have.
+    pub(super) fn try_command(&mut self, words: &[&str]) -> io::Result<Vec<String>> {
+        let mut request = format!("*{}\r\n", words.len()).into_bytes();
+        for word in words {
+            write!(request, "${}\r\n{word}\r\n", word.len())?;
+        }
+        self.0.get_mut().write_all(&request)?;
+        self.read()
+    }
+
     pub(super) fn try_multi(&mut self, lines: &[String]) -> io::Result<Vec<String>> {
         self.0.get_mut().write_all(format!("MULTI\n{}\nEXEC\n", lines.join("\n")).as_bytes())?;
         for _ in 0..=lines.len() {
