@@ -270,3 +270,37 @@ async fn no_level_goes_around_row_security_and_grants_give_what_they_give_in_pos
         .await;
     until_true("the levels have their privileges", async || schema.compare(&VERBS[..2]).await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_privilege_is_granted_beside_an_open_transaction_that_enables_row_security() {
+    let mut cluster = two_shards();
+    cluster.start_all().await;
+    let owner = session(&cluster, OWNER).await;
+    // The manager grants to its level last.
+    let writer = session(&cluster, WRITER).await;
+    let may_read = async |relation: &str| {
+        let query = format!("SELECT has_table_privilege('{relation}', 'SELECT')");
+        writer.query_one(&query, &[]).await.unwrap().get::<_, bool>(0)
+    };
+    let revoke = async |relations: &str| {
+        let sql = format!("REVOKE ALL ON {relations} FROM \"readOnly:app\", \"readWrite:app\"");
+        owner.batch_execute(&sql).await.unwrap();
+    };
+
+    let schema = "CREATE TABLE secrets (id int); CREATE VIEW detour AS TABLE secrets; CREATE TABLE other ()";
+    owner.batch_execute(schema).await.unwrap();
+    revoke("other").await;
+    until_true("the manager has begun its pause", async || may_read("other").await).await;
+
+    revoke("detour, other").await;
+    owner.batch_execute("BEGIN; ALTER TABLE secrets ENABLE ROW LEVEL SECURITY").await.unwrap();
+    until_true("the manager has tried to grant the view", async || {
+        cluster.shards[0][0].process.output().contains("cannot grant privileges") || may_read("detour").await
+    })
+    .await;
+    owner.batch_execute("COMMIT").await.unwrap();
+
+    assert!(!may_read("detour").await);
+    until_true("the harmless privilege is back", async || may_read("other").await).await;
+    assert!(!may_read("detour").await);
+}

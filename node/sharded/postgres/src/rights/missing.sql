@@ -8,6 +8,11 @@ WITH wanted (role, kind, objects, privilege) AS (
     ) AS kinds (kind, objects, reading, writing)
 ), schemas AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|quartet$|information_schema$)'
+), without_open_ddl (prefix) AS (
+    -- An open transaction may have enabled row security. It and a GRANT would not see each other, and both would commit.
+    -- DDL writes to this table before it looks for privileges to revoke. The timeout comes before a deadlock is detected.
+    SELECT 'SET LOCAL lock_timeout = ''200ms''; LOCK quartet.changes IN SHARE MODE; '
+    WHERE to_regclass('quartet.changes') IS NOT NULL
 )
 SELECT format('REVOKE ALL ON %s FROM %I CASCADE', oid::regclass, $1) FROM pg_class WHERE oid = ANY ($3::oid[])
     AND EXISTS (SELECT FROM aclexplode(relacl) WHERE grantor = relowner AND grantee = quote_ident($1)::regrole)
@@ -19,7 +24,7 @@ UNION ALL SELECT format('GRANT CONNECT ON DATABASE %I TO %s', current_database()
 FROM wanted WHERE kind = 'n' AND NOT has_database_privilege(role, current_database(), 'CONNECT')
 UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO %s', oid::regnamespace, role)
 FROM wanted, schemas WHERE kind = 'n' AND NOT has_schema_privilege(role, oid, 'USAGE')
-UNION ALL SELECT format('GRANT %s ON %s TO %s', string_agg(privilege, ', '), oid::regclass, role)
+UNION ALL SELECT format('%sGRANT %s ON %s TO %s', (TABLE without_open_ddl), string_agg(privilege, ', '), oid::regclass, role)
 FROM wanted, pg_class WHERE relnamespace IN (TABLE schemas) AND oid <> ALL ($3)
     AND NOT CASE WHEN kind = 'S' AND relkind = 'S' THEN has_sequence_privilege(role, oid, privilege)
         WHEN kind = 'r' AND relkind IN ('r', 'p', 'v', 'm', 'f') THEN has_table_privilege(role, oid, privilege) END
