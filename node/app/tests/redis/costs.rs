@@ -1,13 +1,12 @@
 //! What commands cost between members: round trips and entries of the log for pipelines and scripts, and bytes for
 //! collections and for reads over a slow link.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use quartet_test_support::{
-    Cluster, Founder, Link, MEMBERS, Request, Speed, Traffic, WAIT_TIMEOUT, sized, until,
-};
+use quartet_test_support::{Cluster, Founder, Link, MEMBERS, Request, Speed, Traffic, sized, until};
+
+use super::client::Client;
 
 /// It is in every key and element, so that their traffic can be told from heartbeats.
 const MARK: &str = "marked";
@@ -17,8 +16,6 @@ struct Relayed {
     cluster: Cluster,
     link: Link,
 }
-
-struct Client(BufReader<TcpStream>);
 
 impl Relayed {
     async fn start() -> Self {
@@ -72,40 +69,6 @@ impl Relayed {
                 highest.max(self.cluster.sync(member).raft_status().await.unwrap().groups[0].commit_index);
         }
         highest
-    }
-}
-
-impl Client {
-    fn new(cluster: &Cluster, member: usize) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", cluster.redis[member % MEMBERS])).unwrap();
-        stream.set_read_timeout(Some(2 * WAIT_TIMEOUT)).unwrap();
-        Self(BufReader::new(stream))
-    }
-
-    fn ask(&mut self, command: &str) -> String {
-        self.send(&[command.to_owned()]).remove(0)
-    }
-
-    /// Sends them as one pipeline, and returns the last line of each reply. No reply may be an array.
-    fn send(&mut self, commands: &[String]) -> Vec<String> {
-        self.write(commands);
-        self.read(commands.len())
-    }
-
-    fn write(&mut self, commands: &[String]) {
-        let mut request = Vec::new();
-        for command in commands {
-            write!(request, "*{}\r\n", command.split(' ').count()).unwrap();
-            for word in command.split(' ') {
-                write!(request, "${}\r\n{word}\r\n", word.len()).unwrap();
-            }
-        }
-        self.0.get_mut().write_all(&request).unwrap();
-    }
-
-    fn read(&mut self, replies: usize) -> Vec<String> {
-        let lines = (&mut self.0).lines().map(Result::unwrap);
-        lines.filter(|line| line == "$-1" || !line.starts_with('$')).take(replies).collect()
     }
 }
 
@@ -214,15 +177,16 @@ async fn scripts_on_one_key_share_entries_and_each_keeps_its_limits_and_room() {
         let choices = ["count", "count", "count", "grow", "grow", "fail", "exceed", "command"];
         let actions: Vec<_> = (0..CLIENTS).map(|_| rng.choice(choices).unwrap()).collect();
         for (client, action) in clients.iter_mut().zip(&actions) {
-            client.write(&[match *action {
+            let command = match *action {
                 "command" => "HINCRBY durable:h n 1".to_owned(),
                 _ => format!("EVAL {COUNTING_SCRIPT} 1 durable:h {action}"),
-            }]);
+            };
+            client.write(&[command]).unwrap();
         }
 
         let mut numbers = Vec::new();
         for (client, action) in clients.iter_mut().zip(actions) {
-            let reply = client.read(1).remove(0);
+            let reply = client.read().unwrap().remove(0);
             match (action, reply.split_once(':')) {
                 ("exceed", _) => assert!(reply.contains("16 MiB"), "seed {seed}: {reply}"),
                 ("grow", _) if reply.starts_with("-OOM") => refused += 1,
@@ -321,10 +285,10 @@ async fn reads_over_a_narrow_or_long_link_get_their_values() {
         let mut readers: Vec<_> = (0..reads).map(|_| Client::new(&relayed.cluster, home + 1)).collect();
         let reading = async {
             for (key, reader) in readers.iter_mut().enumerate() {
-                reader.write(&[format!("GET {key}")]);
+                reader.write(&[format!("GET {key}")]).unwrap();
             }
             for reader in &mut readers {
-                let reply = reader.read(1).remove(0);
+                let reply = reader.read().unwrap().remove(0);
                 assert!(reply == value, "{reply:.100}");
             }
         };

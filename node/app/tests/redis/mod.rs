@@ -1,5 +1,6 @@
 //! The Redis port of a SyncCluster with real clients, each with its defaults, and beside a real Redis.
 
+mod client;
 mod costs;
 mod large;
 mod libraries;

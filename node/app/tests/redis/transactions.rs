@@ -1,12 +1,13 @@
 //! A MULTI is isolated, its writes take effect in the order sent, and a full room refuses it before any effect.
 
-mod client;
 mod random;
+mod room;
 mod scripts;
 
 use quartet_test_support::{Cluster, MEMBERS, Signal, sized, until, until_true};
 
-use client::{Client, FILLER_BYTES, keys_in, small_cluster};
+use super::client::Client;
+use room::{FILLER_BYTES, fill_room, keys_in, small_cluster};
 
 fn are_errors(replies: &[String], code: &str) -> bool {
     replies.iter().all(|reply| reply.starts_with(code))
@@ -16,7 +17,7 @@ fn are_errors(replies: &[String], code: &str) -> bool {
 async fn a_full_room_refuses_a_whole_transaction_and_only_one_that_needs_room() {
     let cluster = small_cluster(2).await;
     let mut client = Client::new(&cluster, 0);
-    let mut fillers = client.fill_room(2);
+    let mut fillers = fill_room(&mut client, 2);
     let value = "1".repeat(FILLER_BYTES);
     let new_key = |prefix: &str, partition| keys_in(prefix, partition, 2).next().unwrap();
 

@@ -12,7 +12,8 @@ use quartet_history::transaction::{self, Transaction, TransactionOperation};
 use quartet_history::{Operation, Outcome};
 use quartet_test_support::{Cluster, MEMBERS, random, sized, until_true};
 
-use super::client::{Client, FILLER_BYTES, small_cluster};
+use super::room::{FILLER_BYTES, fill_room, small_cluster};
+use crate::redis::client::Client;
 
 const KEYS: u8 = 4;
 /// Each group of clients has its own keys and history, so that one kill interrupts many transactions.
@@ -52,7 +53,7 @@ async fn check_rounds(partitions: u16) {
     let mut cluster = small_cluster(partitions).await;
     let mut client = Client::new(&cluster, 0);
     // About a third of the keys of a round fit.
-    for fillers in client.fill_room(partitions) {
+    for fillers in fill_room(&mut client, partitions) {
         let freed = &fillers[..GROUPS.div_ceil(partitions.into())];
         client.ask(&format!("DEL {}", freed.join(" ")));
     }

@@ -6,7 +6,8 @@ use std::thread::JoinHandle;
 
 use quartet_test_support::{Cluster, random, sized, until, until_true};
 
-use super::client::{Client, small_cluster};
+use super::room::small_cluster;
+use crate::redis::client::Client;
 
 const CLIENTS: usize = 24;
 const WRITES_BEFORE_KILL: u64 = 200;
