@@ -22,6 +22,8 @@ pub(crate) enum SqlError {
     Postgres(#[from] tokio_postgres::Error),
     #[error("locale {0:?} is unknown; use a language with an optional region, such as de or en-US, or C")]
     Locale(String),
+    #[error("an open transaction has altered {0}; the first user of an access level is added when it ends")]
+    OpenDdl(String),
     #[error("{0}")]
     Connect(#[from] io::Error),
     #[error("PostgreSQL does not respond")]

@@ -6,6 +6,7 @@ mod extra;
 mod granted;
 mod locks;
 mod logins;
+mod open_ddl;
 mod recorder;
 mod row_security;
 mod sessions;
@@ -75,6 +76,11 @@ fn add_user(cluster: &Cluster, name: &str, user: &serde_json::Value) {
             settings["users"].as_array_mut().unwrap().push(user.clone());
         });
     }
+}
+
+/// How often the manager of shard 0 has left a level's privileges for later.
+fn postponed_grants(cluster: &Cluster) -> usize {
+    cluster.shards[0][0].process.output().matches("missing privileges wait").count()
 }
 
 async fn superuser(instance: &Instance) -> Client {

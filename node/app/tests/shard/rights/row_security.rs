@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use quartet_client::rights::Access;
-use quartet_test_support::{Server, random, sized, until, until_true};
+use quartet_test_support::{Server, random, sized, until_true};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 
-use super::{GRANTED, OWNER, READER, WRITER, two_shards, with_granted};
+use super::{GRANTED, OWNER, READER, WRITER, postponed_grants, two_shards, with_granted};
 use crate::shard::cluster::connect_as;
 use crate::shard::users::session;
 
@@ -65,6 +65,7 @@ struct Schema {
     superuser: Client,
     relations: Vec<Relation>,
     names: usize,
+    is_in_transaction: bool,
 }
 
 async fn answer(client: &Client, verb: &str, relation: &str) -> Answer {
@@ -79,14 +80,22 @@ impl Schema {
     /// False if the router does not support it for a sharded table.
     async fn define(&self, family: &str, sql: &str) -> bool {
         println!("{sql}");
+        self.if_in_transaction("SAVEPOINT before").await;
         match self.owner.ours.batch_execute(sql).await {
             Err(error) if family == "data" && error.code() == Some(&SqlState::FEATURE_NOT_SUPPORTED) => {
+                self.if_in_transaction("ROLLBACK TO before").await;
                 return false;
             }
             result => result.unwrap(),
         }
         self.owner.oracle.batch_execute(sql).await.unwrap();
         true
+    }
+
+    async fn if_in_transaction(&self, sql: &str) {
+        if self.is_in_transaction {
+            self.owner.ours.batch_execute(sql).await.unwrap();
+        }
     }
 
     async fn secure(&mut self, table: usize, is_secured: bool, more: &str) {
@@ -245,6 +254,7 @@ async fn no_level_goes_around_row_security_and_grants_give_what_they_give_in_pos
         superuser: there("postgres").await,
         relations: TABLES.map(table).into(),
         names: 1,
+        is_in_transaction: false,
     };
     schema.owner.oracle.batch_execute(ALL_PRIVILEGES).await.unwrap();
     schema.define("", include_str!("row_security.sql")).await;
@@ -264,43 +274,17 @@ async fn no_level_goes_around_row_security_and_grants_give_what_they_give_in_pos
         until_true("the levels have their privileges", async || schema.compare(&[verb]).await).await;
     }
 
-    // The managers must not give back what would be unsafe.
-    schema.owner.ours.batch_execute("REVOKE ALL ON unrelated FROM \"readWrite:app\"").await.unwrap();
-    until("the privilege is back", async || schema.users[0].ours.batch_execute("TABLE unrelated").await.ok())
-        .await;
+    // The managers must not give back what would be unsafe, nor what an open transaction makes unsafe.
+    let revoke = "REVOKE ALL ON ALL TABLES IN SCHEMA public FROM \"readOnly:app\", \"readWrite:app\"";
+    schema.owner.ours.batch_execute(revoke).await.unwrap();
+    schema.owner.ours.batch_execute("BEGIN; CREATE TABLE migrated ()").await.unwrap();
+    schema.is_in_transaction = true;
+    let before = postponed_grants(&cluster);
+    for _ in 0..16 {
+        schema.change(&mut random).await;
+    }
+    until_true("the manager has tried to grant", async || postponed_grants(&cluster) > before + 1).await;
+    schema.owner.ours.batch_execute("COMMIT").await.unwrap();
+
     until_true("the levels have their privileges", async || schema.compare(&VERBS[..2]).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_privilege_is_granted_beside_an_open_transaction_that_enables_row_security() {
-    let mut cluster = two_shards();
-    cluster.start_all().await;
-    let owner = session(&cluster, OWNER).await;
-    // The manager grants to its level last.
-    let writer = session(&cluster, WRITER).await;
-    let may_read = async |relation: &str| {
-        let query = format!("SELECT has_table_privilege('{relation}', 'SELECT')");
-        writer.query_one(&query, &[]).await.unwrap().get::<_, bool>(0)
-    };
-    let revoke = async |relations: &str| {
-        let sql = format!("REVOKE ALL ON {relations} FROM \"readOnly:app\", \"readWrite:app\"");
-        owner.batch_execute(&sql).await.unwrap();
-    };
-
-    let schema = "CREATE TABLE secrets (id int); CREATE VIEW detour AS TABLE secrets; CREATE TABLE other ()";
-    owner.batch_execute(schema).await.unwrap();
-    revoke("other").await;
-    until_true("the manager has begun its pause", async || may_read("other").await).await;
-
-    revoke("detour, other").await;
-    owner.batch_execute("BEGIN; ALTER TABLE secrets ENABLE ROW LEVEL SECURITY").await.unwrap();
-    until_true("the manager has tried to grant the view", async || {
-        cluster.shards[0][0].process.output().contains("cannot grant privileges") || may_read("detour").await
-    })
-    .await;
-    owner.batch_execute("COMMIT").await.unwrap();
-
-    assert!(!may_read("detour").await);
-    until_true("the harmless privilege is back", async || may_read("other").await).await;
-    assert!(!may_read("detour").await);
 }

@@ -8,11 +8,11 @@
 
 mod blockers;
 mod extra;
+mod privileges;
 
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_archive::superuser::DETOURS;
 use quartet_client::rights::Access;
 
 use crate::inputs::Inputs;
@@ -208,11 +208,7 @@ pub(crate) async fn grant(local: &Local, inputs: &Inputs, database: &str) -> Res
         ensure_role(&session, &role).await?;
 
         if level != Access::Granted {
-            let detours: Vec<u32> =
-                session.query_one(&format!("SELECT ARRAY({DETOURS})"), &[]).await?.try_get(0)?;
-            let writes = level == Access::ReadWrite;
-            run_all(&session, session.query(include_str!("missing.sql"), &[&role, &writes, &detours]).await?)
-                .await?;
+            privileges::apply(&session, &role, level == Access::ReadWrite).await?;
         }
         run_all(&session, session.query(ADD_MEMBERS, &[&role, &names]).await?).await?;
         allow_login(&session, &names).await?;
