@@ -63,7 +63,9 @@ def mixed(at):
     pipeline = member.pipeline(transaction=kind == 3)
     for name, value in VALUES.items():
         pipeline.set(name, value, get=True) if kind == 5 else pipeline.get(name)
-    return are_values(pipeline.execute())
+    # A transaction that lacks memory begins again, and must write only once.
+    *found, count = pipeline.incr(f"n{at}").execute()
+    return are_values(found) and count == 1
 
 
 def send(at):

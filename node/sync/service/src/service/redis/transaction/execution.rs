@@ -52,8 +52,7 @@ impl Transaction<'_> {
             return self.send(&[Part { partition, items }], Mode::Checked, None).await.map(drop);
         }
 
-        let locked = self.service.cache.lock_together(names).await.ok_or_else(unavailable)?;
-        self.try_all(&items, &locked).await?;
+        let locked = self.lock_and_try(names, &items).await?;
 
         let mut has_effect = false;
         let written = self.write_in_order(items, &locked, &mut has_effect).await;
@@ -75,6 +74,27 @@ impl Transaction<'_> {
                     return self.keep(items, replies).await.map_err(|_| Reply::unknown());
                 }
             }
+        }
+    }
+
+    /// Steps 1 and 2. They wait for memory only without the locks, because the requests that have it may wait for these keys.
+    async fn lock_and_try(
+        &mut self,
+        names: BTreeMap<u32, Vec<String>>,
+        items: &[Item],
+    ) -> Result<LockedKeys, Reply> {
+        let reply_count = self.replies.len();
+        loop {
+            let locked = self.service.cache.lock_together(names.clone()).await.ok_or_else(unavailable)?;
+            self.memory.begin_trial();
+            let tried = self.try_all(items, &locked).await;
+            if self.memory.end_trial() {
+                return tried.map(|()| locked);
+            }
+
+            drop(locked);
+            self.replies = vec![None; reply_count];
+            self.memory.hold(0).await?;
         }
     }
 
@@ -101,6 +121,8 @@ impl Transaction<'_> {
         let reports = self.send(&parts, Mode::Trial, Some(locked)).await?;
         // The renamed values are read again.
         self.memory.added_bytes = self.memory.added_bytes.min(added_bytes);
+        // So writes with small replies need not wait in step 3.
+        self.memory.reserve(2 * SMALL_BYTES).await?;
 
         let grows = reports.iter().map(|report| report.growth_bytes).sum::<i64>() > 0;
         if grows && reports.iter().any(|report| report.is_full) { Err(full()) } else { Ok(()) }
