@@ -80,7 +80,7 @@ impl Client {
 }
 
 fn words(line: &str) -> Vec<&str> {
-    line.split_whitespace().collect()
+    line.split(' ').filter(|word| !word.is_empty()).collect()
 }
 
 fn encode(words: &[&str]) -> String {
