@@ -55,9 +55,16 @@ impl QueueLoad {
         .await
     }
 
-    /// Stops all clients, empties the queues and checks all responses. Returns how many messages were published and
-    /// delivered.
-    pub async fn stop(mut self) -> Result<(usize, usize)> {
+    /// How many messages were published and delivered so far.
+    pub fn counts(&self) -> (usize, usize) {
+        let report = self.record.lock();
+        let count =
+            |of: fn(&QueueAnswer) -> usize| report.answered_since(0).map(|(_, answer)| of(answer)).sum();
+        (count(published), count(delivered))
+    }
+
+    /// Stops all clients, empties the queues and checks all responses.
+    pub async fn stop(mut self) -> Result<()> {
         self.clients.stop(STOP_DEADLINE).await?;
         let client = SyncClient::new(self.urls.first().context("no member")?)?;
         let mut left = BTreeMap::new();
@@ -68,9 +75,7 @@ impl QueueLoad {
         if let Some(violation) = check(&report.history, Some(&left), Limits::default()).into_iter().next() {
             return Err(violation.into());
         }
-        let count =
-            |of: fn(&QueueAnswer) -> usize| report.answered_since(0).map(|(_, answer)| of(answer)).sum();
-        Ok((count(published), count(delivered)))
+        Ok(())
     }
 }
 

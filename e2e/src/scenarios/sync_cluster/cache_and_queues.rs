@@ -79,8 +79,14 @@ pub(super) async fn queues(stage: Stage) -> Result<()> {
         cluster.ready(READY_DEADLINE).await?;
         load.wait_served(SOON).await?;
     }
-    let (published, delivered) = load.stop().await?;
+
+    let (published, delivered) = until("enough messages", SOON, async || {
+        let (published, delivered) = load.counts();
+        ensure!(published > 500 && delivered > 500, "{published} published, {delivered} delivered");
+        Ok((published, delivered))
+    })
+    .await?;
+    load.stop().await?;
     println!("    {published} messages published, {delivered} deliveries, none lost");
-    ensure!(published > 500 && delivered > 500, "too few messages");
     Ok(())
 }
