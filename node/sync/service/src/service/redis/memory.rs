@@ -71,7 +71,7 @@ impl<'a> Memory<'a> {
         });
     }
 
-    /// False if the trial has lacked memory. Its replies then no longer count, and the next [`Self::hold`] waits for what it
+    /// False if the trial has lacked memory. Its replies are then not counted, and the next [`Self::hold`] waits for what it
     /// has lacked. That at least doubles each time, so there are few trials.
     pub(super) fn end_trial(&mut self) -> bool {
         let Some(trial) = self.trial.take() else { return true };
