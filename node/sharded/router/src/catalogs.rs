@@ -106,6 +106,11 @@ impl Catalogs {
         self.shards.broadcast(&Message::Definitions(database.to_owned(), self.router)).await;
     }
 
+    /// After a client's DDL may have committed, and before the client is told.
+    pub(crate) async fn finish_change(&self, database: &str) {
+        tokio::join!(self.announce_change(database), Box::pin(guard::close_detours(&self.shards, database)));
+    }
+
     pub(crate) async fn get(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
         self.at_least(database, None).await
     }

@@ -4,8 +4,8 @@ use quartet_client::rights::Access::{Owner, ReadOnly, ReadWrite};
 use quartet_test_support::until_true;
 use tokio_postgres::Client;
 
-use super::{OWNER, READER, WRITER, postponed_grants, two_shards};
-use crate::shard::cluster::Cluster;
+use super::{OWNER, READER, WRITER, postponed_grants, superuser, texts, two_shards};
+use crate::shard::cluster::{Cluster, Layout};
 use crate::shard::users::{session, set_users};
 
 const SECRETS: &str = "CREATE TABLE secrets (id int PRIMARY KEY); CREATE VIEW detour AS TABLE secrets";
@@ -100,18 +100,58 @@ async fn no_privilege_is_granted_beside_an_open_transaction_that_enables_row_sec
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_levels_lose_a_view_that_a_repeatable_read_transaction_has_not_seen() {
+async fn ddl_does_not_fail_while_a_manager_grants_the_same_table() {
     let mut cluster = two_shards();
     cluster.start_all().await;
-    let (owner, other) = (session(&cluster, OWNER).await, session(&cluster, OWNER).await);
-    let reader = session(&cluster, READER).await;
+    let owner = session(&cluster, OWNER).await;
     owner.batch_execute(SECRETS).await.unwrap();
 
-    owner.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE secrets").await.unwrap();
-    other.batch_execute("CREATE VIEW later AS TABLE secrets").await.unwrap();
-    assert!(may_read(&reader, "later").await);
-    owner.batch_execute("ALTER TABLE secrets ENABLE ROW LEVEL SECURITY; COMMIT").await.unwrap();
+    // The manager's GRANT stays open until the client's command has reached its shard.
+    let last_shard = superuser(&cluster.shards[1][0]).await;
+    let delay = "CREATE FUNCTION delay() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN \
+        SET LOCAL lock_timeout = 0; PERFORM pg_advisory_xact_lock(1); END $$; \
+        CREATE EVENT TRIGGER delay ON ddl_command_end WHEN TAG IN ('GRANT') EXECUTE FUNCTION delay(); \
+        SELECT pg_advisory_lock(1)";
+    last_shard.batch_execute(delay).await.unwrap();
+    let waiting = async || texts(&last_shard, "SELECT locktype FROM pg_locks WHERE NOT granted").await.len();
 
-    assert!(!may_read(&reader, "detour").await);
-    until_true("the view is closed", async || !may_read(&reader, "later").await).await;
+    owner.batch_execute("REVOKE ALL ON secrets FROM \"readOnly:app\"").await.unwrap();
+    until_true("the manager grants", async || waiting().await == 1).await;
+    let (altered, ()) = tokio::join!(owner.batch_execute("ALTER TABLE secrets ADD note text"), async {
+        until_true("the command waits, too", async || waiting().await == 2).await;
+        last_shard.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
+    });
+    altered.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_levels_lose_a_view_that_only_two_transactions_together_make_unsafe() {
+    for shards in [vec![1], vec![1, 1]] {
+        let mut cluster = Cluster::new(&Layout { shards, ..Layout::default() });
+        set_users(&cluster, &[(OWNER, Owner), (READER, ReadOnly)]);
+        cluster.start_all().await;
+        let (long, short) = (session(&cluster, OWNER).await, session(&cluster, OWNER).await);
+        let reader = session(&cluster, READER).await;
+
+        // A view of a view takes no lock on the table.
+        let (secure, show) =
+            ("ALTER TABLE secrets ENABLE ROW LEVEL SECURITY", "CREATE VIEW later AS TABLE detour");
+        for (one, other) in [(secure, show), (show, secure)] {
+            let overlaps = [
+                (format!("BEGIN; {one}"), "COMMIT".to_owned()),
+                ("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1".to_owned(), format!("{one}; COMMIT")),
+                ("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1".to_owned(), format!("{one}; COMMIT")),
+            ];
+            for (begin, end) in overlaps {
+                short.batch_execute(SECRETS).await.unwrap();
+                long.batch_execute(&begin).await.unwrap();
+                short.batch_execute(other).await.unwrap();
+                long.batch_execute(&end).await.unwrap();
+
+                assert!(!may_read(&reader, "later").await, "{begin} / {other} / {end}");
+                assert!(may_read(&reader, "secrets").await);
+                short.batch_execute("DROP TABLE secrets CASCADE").await.unwrap();
+            }
+        }
+    }
 }

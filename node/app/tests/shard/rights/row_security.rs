@@ -285,6 +285,32 @@ async fn no_level_goes_around_row_security_and_grants_give_what_they_give_in_pos
     }
     until_true("the manager has tried to grant", async || postponed_grants(&cluster) > before + 1).await;
     schema.owner.ours.batch_execute("COMMIT").await.unwrap();
+    schema.is_in_transaction = false;
 
     until_true("the levels have their privileges", async || schema.compare(&VERBS[..2]).await).await;
+
+    // Two transactions that do not see each other. A view of a view takes no lock on the table.
+    let other = pair(OWNER).await;
+    for round in 0..sized(2, 8) {
+        let table = random.usize(..TABLES.len());
+        let (name, family) = TABLES[table];
+        let (inner, outer) = (format!("inner_{round}"), format!("outer_{round}"));
+        let view = |name: &String| Relation {
+            name: name.clone(),
+            family,
+            kind: Kind::View { source: table, is_invoker: false },
+        };
+        schema.secure(table, false, "").await;
+        schema.add(view(&inner), &format!("CREATE VIEW {inner} AS TABLE {name}")).await;
+
+        let isolation = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"][random.usize(..3)];
+        let create = format!("CREATE VIEW {outer} AS TABLE {inner}");
+        other.ours.batch_execute(&format!("BEGIN ISOLATION LEVEL {isolation}; {create}")).await.unwrap();
+        schema.secure(table, true, "").await;
+        other.ours.batch_execute("COMMIT").await.unwrap();
+        other.oracle.batch_execute(&create).await.unwrap();
+
+        schema.relations.push(view(&outer));
+        schema.compare(&VERBS[..1]).await;
+    }
 }

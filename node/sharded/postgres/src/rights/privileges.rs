@@ -10,8 +10,10 @@ use tokio_postgres::error::SqlState;
 use crate::sql::{Session, SqlError};
 
 const HAS_MEMBERS: &str = "SELECT EXISTS (SELECT FROM pg_auth_members WHERE pg_get_userbyid(roleid) = $1)";
-/// The timeout comes before a deadlock is detected.
-const EXCLUDE_DDL: &str = "SET LOCAL lock_timeout = '200ms'; LOCK quartet.changes IN SHARE MODE;";
+/// With several shards, routers lock `quartet.definitions` before a command begins. A command that changes the same row
+/// of `pg_class` as our `GRANT` would otherwise fail. The timeout comes before a deadlock is detected.
+const EXCLUDE_DDL: &str =
+    "SET LOCAL lock_timeout = '200ms'; LOCK quartet.definitions, quartet.changes IN SHARE MODE;";
 /// A committed table or view that an open transaction with DDL has altered. Each command that changes row security,
 /// inheritance or a view takes one of these locks.
 const ALTERED: &str = "WITH locks AS MATERIALIZED (SELECT virtualtransaction, relation, mode FROM pg_locks \

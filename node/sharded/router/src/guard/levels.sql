@@ -2,7 +2,7 @@
 -- An access level opens no way around row security. After a change, increase `VERSION`.
 --
 -- Default privileges give the levels each new table and view, and a table may get row security later. So this runs after
--- DDL, in its transaction. The instance manager grants the privileges again when they are safe.
+-- DDL, in its transaction and after its commit. The instance manager grants the privileges again when they are safe.
 --
 -- With another `quartet.session`, the guards would take the REVOKE for DDL of stored code.
 CREATE OR REPLACE FUNCTION quartet.close_detours() RETURNS void LANGUAGE plpgsql SECURITY DEFINER

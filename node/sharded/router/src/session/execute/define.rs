@@ -30,7 +30,7 @@ const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security
     pg_catalog.current_setting('row_security'), true); SET LOCAL row_security = on";
 const RESTORE_POLICIES: &str =
     "SELECT pg_catalog.set_config('row_security', pg_catalog.current_setting('quartet.row_security'), true)";
-/// Keeps routers from updating the guards at the same time.
+/// Keeps routers from updating the guards at the same time, and the shard's manager from granting privileges.
 pub(super) const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
 
 impl Executor<'_> {
@@ -109,7 +109,9 @@ impl Executor<'_> {
             .enter(&shards, Access::Write, Needs { snapshot: command != Command::Lock, time })
             .await?;
         if is_checked {
-            self.transaction.connections.get(connections[0])?.queue(LOCK_DEFINITIONS)?;
+            for instance in self.transaction.connections.several(&connections) {
+                instance.queue(LOCK_DEFINITIONS)?;
+            }
         }
         self.transaction.note_effects(
             &connections[..1],

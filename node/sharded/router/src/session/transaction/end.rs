@@ -43,7 +43,7 @@ impl Transaction {
         let has_defined =
             self.take_defined() || self.open.as_ref().is_some_and(|open| open.catalog.is_some());
         if has_defined {
-            self.context.router.catalogs.announce_change(&self.context.database).await;
+            self.context.router.catalogs.finish_change(&self.context.database).await;
         }
 
         // The shards that have only got the transaction's settings are still in it.

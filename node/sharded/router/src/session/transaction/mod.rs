@@ -332,7 +332,7 @@ impl Transaction {
     pub(super) async fn abort(&mut self, client: &mut Client) {
         // A procedure may have committed its DDL before the error.
         if self.take_defined() {
-            self.context.router.catalogs.announce_change(&self.context.database).await;
+            self.context.router.catalogs.finish_change(&self.context.database).await;
         }
 
         let Some(transaction) = self.open.as_ref().filter(|open| !open.failed) else { return };

@@ -83,7 +83,7 @@ impl Transaction {
             return Ok(());
         }
         match self.first_participant() {
-            None => Box::pin(self.context.router.catalogs.announce_change(&self.context.database)).await,
+            None => Box::pin(self.context.router.catalogs.finish_change(&self.context.database)).await,
             Some(home) => {
                 let snapshot = Box::pin(crate::guard::snapshot(self.connections.get(home)?)).await?;
                 self.note_definition(Arc::new(Catalog::new(Arc::new(snapshot), Placements::new(), 1)));
