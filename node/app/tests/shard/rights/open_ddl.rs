@@ -3,6 +3,7 @@
 use quartet_client::rights::Access::{Owner, ReadOnly, ReadWrite};
 use quartet_test_support::until_true;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use super::{OWNER, READER, WRITER, postponed_grants, superuser, texts, two_shards};
 use crate::shard::cluster::{Cluster, Layout};
@@ -154,4 +155,56 @@ async fn the_levels_lose_a_view_that_only_two_transactions_together_make_unsafe(
             }
         }
     }
+}
+
+/// The jobs of `pg_restore --jobs` do this.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_transactions_enable_row_security_on_tables_that_one_view_joins() {
+    let mut cluster = two_shards();
+    cluster.start_all().await;
+    let (first, second) = (session(&cluster, OWNER).await, session(&cluster, OWNER).await);
+    let (reader, server) = (session(&cluster, READER).await, superuser(&cluster.shards[0][0]).await);
+    let tables =
+        "CREATE TABLE a (id int); CREATE TABLE b (id int); CREATE VIEW joined AS TABLE a UNION TABLE b";
+
+    for isolation in ["READ COMMITTED", "REPEATABLE READ"] {
+        first.batch_execute(tables).await.unwrap();
+        first.batch_execute("BEGIN; ALTER TABLE a ENABLE ROW LEVEL SECURITY").await.unwrap();
+        let secure =
+            format!("BEGIN ISOLATION LEVEL {isolation}; ALTER TABLE b ENABLE ROW LEVEL SECURITY; COMMIT");
+        let (secured, ()) = tokio::join!(second.batch_execute(&secure), async {
+            let waits = "SELECT locktype FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'";
+            until_true("the second one waits", async || !texts(&server, waits).await.is_empty()).await;
+            first.batch_execute("COMMIT").await.unwrap();
+        });
+        secured.unwrap();
+        assert!(!may_read(&reader, "joined").await);
+
+        first.batch_execute("GRANT SELECT (id) ON joined TO \"readOnly:app\"").await.unwrap();
+        let refused = reader.batch_execute("SELECT id FROM joined").await.unwrap_err();
+        assert_eq!(refused.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE));
+        first.batch_execute("DROP TABLE a, b CASCADE").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_with_an_old_snapshot_succeeds_or_can_be_repeated() {
+    let mut cluster = two_shards();
+    cluster.start_all().await;
+    let (owner, other) = (session(&cluster, OWNER).await, session(&cluster, OWNER).await);
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+    owner.batch_execute(SECRETS).await.unwrap();
+
+    owner.batch_execute(begin).await.unwrap();
+    other.batch_execute("DROP VIEW detour").await.unwrap();
+    owner.batch_execute("ALTER TABLE secrets ENABLE ROW LEVEL SECURITY; COMMIT").await.unwrap();
+
+    // After a rename, even a scan of an index finds the old row of pg_class beside the new one.
+    owner.batch_execute("CREATE VIEW shown AS TABLE data").await.unwrap();
+    owner.batch_execute(begin).await.unwrap();
+    other.batch_execute("ALTER VIEW shown RENAME TO away; ALTER VIEW away RENAME TO shown").await.unwrap();
+    let grant = "GRANT SELECT ON shown TO PUBLIC";
+    let error = owner.batch_execute(grant).await.unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
+    owner.batch_execute(&format!("ROLLBACK; {begin}; {grant}; COMMIT")).await.unwrap();
 }

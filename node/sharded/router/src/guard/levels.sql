@@ -15,14 +15,26 @@ BEGIN
     RETURN;
   END IF;
 
-  WITH detours AS MATERIALIZED ({DETOURS})
-  SELECT string_agg(DISTINCT oid::regclass::text, ', '), string_agg(DISTINCT grantee::regrole::text, ', ') INTO relations, levels
-  FROM detours JOIN pg_class USING (oid), aclexplode(relacl)
-  WHERE grantor = relowner AND pg_get_userbyid(grantee) ~ '^read(Only|Write):';
+  LOOP
+    WITH detours AS MATERIALIZED ({DETOURS})
+    SELECT string_agg(DISTINCT oid::regclass::text, ', '), string_agg(DISTINCT grantee::regrole::text, ', ') INTO relations, levels
+    FROM detours JOIN pg_class USING (oid),
+      LATERAL (SELECT relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = oid) AS lists (list), aclexplode(list)
+    WHERE grantor = relowner AND pg_get_userbyid(grantee) ~ '^read(Only|Write):'
+      -- An old snapshot still shows a dropped relation.
+      AND pg_table_is_visible(oid) IS NOT NULL;
+    EXIT WHEN relations IS NULL;
 
-  IF relations IS NOT NULL THEN
-    EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', relations, levels);
-    RAISE NOTICE 'readOnly and readWrite users cannot use %, because they would bypass row security', relations
-      USING HINT = 'Give a view security_invoker, give a table its own row security, or grant privileges to a user by name.';
-  END IF;
+    BEGIN
+      EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', relations, levels);
+      RAISE NOTICE 'readOnly and readWrite users cannot use %, because they would bypass row security', relations
+        USING HINT = 'Give a view security_invoker, give a table its own row security, or grant privileges to a user by name.';
+      EXIT;
+    EXCEPTION WHEN internal_error THEN
+      -- Another transaction has changed one of them, as the jobs of a parallel restore do. The error has no code of its own.
+      IF NOT starts_with(SQLERRM, 'tuple concurrently ') THEN
+        RAISE;
+      END IF;
+    END;
+  END LOOP;
 END $$;

@@ -18,6 +18,7 @@ mod new_database;
 mod statements;
 mod workers;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 pub(crate) use align::{Effort, align, check_shards};
@@ -38,6 +39,12 @@ use crate::instance::{Instance, QueryError, value_on_each};
 /// Whether a shard has rejected a row that does not belong there.
 pub(crate) fn is_violation(error: &QueryError) -> bool {
     matches!(error, QueryError::Postgres(body) if field_of(body, Field::Constraint) == CONSTRAINT)
+}
+
+/// For a transaction with DDL whose snapshot is older than another change of the schema.
+pub(crate) fn concurrent_change() -> SqlError {
+    let why = "could not serialize access due to a concurrent change of the schema";
+    SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why).hint("Run the transaction again.")
 }
 
 /// Gives the error of a guard the SQLSTATE of a statement that is not supported.
@@ -104,6 +111,11 @@ impl Definition<'_> {
         let first = &snapshots[0];
         let after = Catalog::new(first.clone(), self.placements(first)?, self.settings.shards);
         if let Some(fault) = after.faults.iter().find(|fault| !self.before.faults.contains(fault)) {
+            // The snapshot of REPEATABLE READ can show a relation twice if another transaction has changed it before this one.
+            let mut oids = HashSet::new();
+            if !first.relations.iter().all(|relation| oids.insert(relation.oid)) {
+                return Err(concurrent_change().into());
+            }
             let name = first.relation(fault.relation).map_or("", |relation| &relation.name);
             return Err(refused(name, &fault.why).into());
         }

@@ -26,7 +26,7 @@ const FUNCTIONS: [&str; 8] = [
     include_str!("rights.sql"),
 ];
 /// The comment of the schema. Version 1 has none.
-pub(super) const VERSION: u32 = 6;
+pub(super) const VERSION: u32 = 7;
 /// One router at a time, between the DDL of clients, and also while a move has frozen the schema. Commits queue behind a wait
 /// for our other tables, so that is short.
 const BEGIN_UPGRADE: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE; LOCK quartet.state IN EXCLUSIVE MODE; \

@@ -310,10 +310,7 @@ impl Executor<'_> {
         let first = &snapshots[0];
         // The snapshot of REPEATABLE READ hides the definitions that others have committed.
         if first.version() < Some(version) {
-            let why = "could not serialize access due to a concurrent change of the schema";
-            return Err(SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why)
-                .hint("Run the transaction again.")
-                .into());
+            return Err(guard::concurrent_change().into());
         }
 
         let catalog =
