@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const LAST_RELEASE: &str = "0419765d";
+const LAST_RELEASE: &str = "33dee755";
 const PROGRAMS: [&str; 2] = ["quartet-operator", "quartet-node"];
 /// Other names than those of the current images, whose old tags are pruned.
 const REPOSITORIES: [&str; 2] = ["earlier-quartet-operator", "earlier-quartet-node"];
