@@ -41,7 +41,7 @@ words! {
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
         FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
         MetadataCopied: "StorageCluster with `metadata.mysql`: the copy in MySQL is current. Ready does not depend on it.",
-        Moving: "ShardedDatabase: the data is [moving to new shards](moves.md).",
+        Moving: "ShardedDatabase: the data is [moving to new shards](sharded-database/moves.md).",
         Quorate: "GaleraCluster: a member is part of a Primary component.",
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
@@ -162,19 +162,19 @@ words! {
         MembersUnready: "Members do not answer, are not ready, or lag behind."
             => "See [A member is down](operations.md#a-member-is-down).",
         VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes. \
-            ShardedDatabase: a shard [refuses more data](sizing.md#a-full-shard). \
-            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](sizing.md#storagecluster); Ready stays True."
+            ShardedDatabase: a shard [refuses more data](sharded-database/sizing.md#a-full-shard). \
+            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster/sizing.md); Ready stays True."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
         ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
             => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \
                 Deleting its pod lets the other members continue.",
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
-            => "[Copy them into InnoDB tables](galera-operations.md#tables-that-are-not-replicated).",
+            => "[Copy them into InnoDB tables](galera-cluster/operations.md#tables-that-are-not-replicated).",
         RowsDiffer: "GaleraCluster: members have different rows in a table, usually after DDL that computes values. Ready stays True."
-            => "[Make the rows equal](galera-operations.md#members-with-different-rows).",
+            => "[Make the rows equal](galera-cluster/operations.md#members-with-different-rows).",
         SequencesCanRepeat: "GaleraCluster: different members can return the same value of a sequence whose increment is not 0."
-            => "Connect the applications that use these [sequences](galera-sql.md#sequences) to `NAME-writer`.",
+            => "Connect the applications that use these [sequences](galera-cluster/sql.md#sequences) to `NAME-writer`.",
         AllCopiesStored: "StorageCluster: every file has all its copies.",
         CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
             => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",
@@ -221,10 +221,10 @@ words! {
         StepFailed: "The last operation failed and will be retried, after 1 s at first and at most every 5 min."
             => "The message contains the error. `forbidden` means that the operator lacks a permission that the chart grants.",
         DurableKeysFull: "SyncCluster: the room for durable keys of the cache is full or almost full. Ready stays True."
-            => "The message names the prefix that uses most of it. See [When the room is full](redis.md#when-the-room-is-full).",
+            => "The message names the prefix that uses most of it. See [When the room is full](synccluster/redis.md#when-the-room-is-full).",
         LifecycleRulesDisabled: "StorageCluster: the lifecycle rules of a bucket were restored from a backup, or are ambiguous. \
                                  They delete nothing. Ready stays True."
-            => "[Check the rules, and put them again or delete them](s3.md#lifecycle-rules).",
+            => "[Check the rules, and put them again or delete them](storage-cluster/s3.md#lifecycle-rules).",
         ShardUnreachable: "ShardedDatabase: every shard has a primary, but a router cannot serve clients."
             => "The message has the router's error. Check that no NetworkPolicy blocks [the members' ports](security.md#ports).",
         Importing: "The data is being imported from another server. Clients can only read."

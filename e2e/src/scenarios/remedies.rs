@@ -169,7 +169,7 @@ async fn routers(stage: Stage) -> Result<()> {
         Ok(())
     });
     asked.await?;
-    let choose = admin.read("docs/sharded-operations.md", "choose another primary", "```")?;
+    let choose = admin.read("docs/sharded-database/operations.md", "choose another primary", "```")?;
     admin.run(&choose.replace("shard-0-1", &format!("shard-0-{replica}"))).await?;
     cluster.ready(DEADLINE).await?;
     let rows = until("the rows", DEADLINE, async || client.rows("SELECT id FROM data").await).await?;

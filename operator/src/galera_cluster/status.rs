@@ -103,7 +103,7 @@ fn writer_required(obj: &GaleraCluster, seen: &LiveCluster) -> Option<Observatio
     let sequences = seen.repeating_sequences.as_ref().filter(|sequences| !sequences.is_empty())?;
     let message = format!(
         "Different members can return the same value of a sequence whose increment is not 0. Connect the applications \
-         that use one to the Service {}. See \"Sequences\" in docs/galera-sql.md. Such sequences: {}.",
+         that use one to the Service {}. See \"Sequences\" in docs/galera-cluster/sql.md. Such sequences: {}.",
         names::writer(&Parent::of(obj, LABEL).name),
         list(sequences)
     );
@@ -319,7 +319,7 @@ impl Conditions<'_> {
         if view.valid.spec.compare_rows && !view.seen.differing_tables.is_empty() {
             let message = format!(
                 "The members have different rows in these tables: {}. Clients get different results, depending on \
-                 their member. See \"Members with different rows\" in docs/galera-operations.md. This command keeps the \
+                 their member. See \"Members with different rows\" in docs/galera-cluster/operations.md. This command keeps the \
                  rows of the member that it names, and overwrites those of the others: {}",
                 list(&view.seen.differing_tables),
                 resync::command(view)
@@ -335,7 +335,7 @@ impl Conditions<'_> {
             let message = format!(
                 "Only InnoDB tables are replicated. The rows of these tables exist only on the member that wrote \
                  them: {}. Copy them into InnoDB tables, but not with ALTER TABLE: see \"Tables that are not \
-                 replicated\" in docs/galera-operations.md.",
+                 replicated\" in docs/galera-cluster/operations.md.",
                 list(tables)
             );
             return Some((Reason::TablesNotReplicated, message));

@@ -1,4 +1,4 @@
-"""What docs/s3.md promises beyond the generated requests."""
+"""What docs/storage-cluster/s3.md promises beyond the generated requests."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-"""Checks docs/sqs.md against a cluster that requires TLS and has tokens. The argument is the file of its CA."""
+"""Checks docs/synccluster/sqs.md against a cluster that requires TLS and has tokens. The argument is the file of its CA."""
 
 import datetime
 import json

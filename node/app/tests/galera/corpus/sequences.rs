@@ -10,7 +10,7 @@ use quartet_test_support::until_true;
 use super::SPEC;
 use crate::galera::member::{Cluster, Shape};
 
-const MANUAL: &str = include_str!("../../../../../docs/galera-sql.md");
+const MANUAL: &str = include_str!("../../../../../docs/galera-cluster/sql.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manual_leads_back_from_the_increment_0_and_members_report_the_sequence() {
