@@ -8,6 +8,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
 use quartet_client::backup::{CheckedReport, Checks, Ended, PATH, Report, RestoreReport, Start, parse_name};
+use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 use serde::Deserialize;
@@ -159,7 +160,13 @@ impl Agent {
 
     async fn back_up(&self, target: &Target, name: &str) -> Result<(), Error> {
         let turn = self.turn.lock().await;
-        write(&*self.source, &self.cluster(target)?, &target.kind, name).await?;
+        let cluster = self.cluster(target)?;
+        if self.source.watches_progress() {
+            write(&*self.source, &cluster, &target.kind, name).await?;
+        } else {
+            let task = self.backups.journal().begin(LongTask::Backup, None);
+            write(&*self.source, &cluster.counting(&task), &target.kind, name).await?;
+        }
         drop(turn);
         let Some(target) = self.backups.target() else { return Ok(()) };
         let mut board = {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Connection, Followed, root_cause};
 use crate::environment::Environment;
+use crate::journal::{ByteCounter, RunningTask};
 use crate::{Bucket, Error};
 
 const PACED_BYTES_PER_SECOND: u32 = 32 << 20;
@@ -35,6 +36,7 @@ pub struct Folder {
     answers: watch::Sender<u32>,
     /// When the last paced read has ended.
     pace: Option<Arc<Mutex<Instant>>>,
+    counter: ByteCounter,
 }
 
 #[derive(Clone, Debug)]
@@ -75,7 +77,9 @@ impl Folder {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let store = Arc::new(builder.build().map_err(|error| unusable(&error))?);
         let (connection, bucket) = (Some(connection), s3.bucket.clone());
-        Ok(Self { store, connection, bucket, path: Path::default(), answers, pace: None }.child(&s3.prefix))
+        let counter = ByteCounter::default();
+        Ok(Self { store, connection, bucket, path: Path::default(), answers, pace: None, counter }
+            .child(&s3.prefix))
     }
 
     /// A folder in memory, for tests.
@@ -88,6 +92,7 @@ impl Folder {
             path: Path::default(),
             answers: watch::Sender::new(0),
             pace: None,
+            counter: ByteCounter::default(),
         }
     }
 
@@ -95,6 +100,12 @@ impl Folder {
     #[must_use]
     pub fn paced(&self) -> Self {
         Self { pace: Some(Arc::new(Mutex::new(Instant::now()))), ..self.clone() }
+    }
+
+    /// What the result and its clones send and receive is the progress of `task`.
+    #[must_use]
+    pub fn counting(&self, task: &RunningTask) -> Self {
+        Self { counter: task.counter(), ..self.clone() }
     }
 
     #[must_use]
@@ -108,8 +119,12 @@ impl Folder {
     }
 
     pub async fn put(&self, name: &str, content: impl Into<Bytes>) -> Result<(), Error> {
-        let put = self.store.put(&self.key(name), content.into().into()).await;
-        put.map(drop).map_err(|error| self.failed("write", name, &error))
+        let content: Bytes = content.into();
+        let bytes = content.len();
+        let put = self.store.put(&self.key(name), content.into()).await;
+        put.map_err(|error| self.failed("write", name, &error))?;
+        self.counter.add(bytes);
+        Ok(())
     }
 
     pub async fn get(&self, name: &str) -> Result<Bytes, Error> {
@@ -125,7 +140,10 @@ impl Folder {
     /// is missing. The text of an error from S3 begins with its code.
     pub async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
         let connection = self.connection.as_ref().ok_or_else(|| Error::new("this folder is in memory"))?;
-        connection.relay(request, body).await
+        let sent_bytes = body.len();
+        let response = connection.relay(request, body).await?;
+        self.counter.add(sent_bytes + response.body().len());
+        Ok(response)
     }
 
     async fn received(&self, name: &str, got: object_store::Result<Bytes>) -> Result<Bytes, Error> {
@@ -133,6 +151,7 @@ impl Folder {
             Err(object_store::Error::NotFound { .. }) => Err(Error::Missing(self.child(name).to_string())),
             got => got.map_err(|error| self.failed("read", name, &error)),
         }?;
+        self.counter.add(content.len());
         if let Some(pace) = &self.pace {
             let cost = PACED_REQUEST.max(Duration::from_secs(content.len() as u64) / PACED_BYTES_PER_SECOND);
             let mut last = pace.lock().await;

@@ -17,6 +17,7 @@
 //! | [`Source`] | what a kind contributes |
 //! | [`Writer`], [`Reader`] | one backup |
 //! | [`Folder`] | plain objects |
+//! | [`Journal`] | how far backups and other long tasks are, and the failures of a server |
 //! | [`catalog`] | lists and chooses backups |
 //!
 //! Knows no kind, and nothing about Kubernetes.
@@ -29,6 +30,7 @@ mod connection;
 mod environment;
 mod folder;
 mod inventory;
+mod journal;
 mod parts;
 mod retention;
 mod role;
@@ -43,6 +45,7 @@ pub use async_trait::async_trait;
 pub use bookmark::Bookmark;
 pub use connection::public_cas;
 pub use folder::{Folder, Object};
+pub use journal::{Journal, RunningTask};
 pub use parts::{Manifest, Reader, Writer};
 pub use quartet_client::backup::{Archive, Bucket, Chosen, Restore, Target};
 use serde_json::Value;
@@ -57,7 +60,7 @@ pub trait Source: Send + Sync + 'static {
     /// Refuses a backup that does not fit this cluster. Returns [`Chosen::point`].
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error>;
 
-    /// Whether another program sends the data. The kind must then end a backup that makes no progress.
+    /// Whether another program sends the data. The kind must then report its progress, and end a backup that makes none.
     fn watches_progress(&self) -> bool {
         false
     }

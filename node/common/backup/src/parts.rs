@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::bookmark::{Bookmark, Bookmarks};
-use crate::{Error, Folder, Object};
+use crate::{Error, Folder, Object, RunningTask};
 
 pub(crate) const STARTED: &str = "started";
 pub(crate) const MANIFEST: &str = "manifest.json";
@@ -218,6 +218,12 @@ impl Reader {
     /// The folder that contains this backup.
     pub fn cluster(&self) -> &Folder {
         &self.cluster
+    }
+
+    /// See [`Folder::counting`].
+    #[must_use]
+    pub fn counting(&self, task: &RunningTask) -> Self {
+        self.through(self.cluster.counting(task))
     }
 
     /// Writes only pieces whose checksum is right, and flushes `into`.

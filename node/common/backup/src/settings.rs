@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::connection::is_same_place;
 use crate::environment::Environment;
 use crate::retention::Retention;
-use crate::{Bucket, Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
+use crate::{Bucket, Chosen, Error, Folder, Journal, Reader, Restore, Source, Target, agent, catalog};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
@@ -26,6 +26,7 @@ pub struct Backups {
     restore_error: Arc<Mutex<Option<String>>>,
     /// Why a request is being repeated.
     retry: Arc<Mutex<Weak<String>>>,
+    journal: Journal,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,7 +41,7 @@ impl Backups {
     pub fn follow(folder: &Path) -> Result<Self, FileError> {
         let folder = folder.to_owned();
         let files = files::follow(move || Files::read(&folder))?;
-        Ok(Self { files, restore_error: Arc::default(), retry: Arc::default() })
+        Ok(Self { files, restore_error: Arc::default(), retry: Arc::default(), journal: Journal::default() })
     }
 
     pub fn target(&self) -> Option<Target> {
@@ -82,9 +83,13 @@ impl Backups {
         }
     }
 
-    /// `/v1/backups`, for the authenticated port.
+    pub fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// `/v1/backups` and `/v1/journal`, for the authenticated port.
     pub fn routes<S: Clone + Send + Sync + 'static>(&self, source: impl Source) -> axum::Router<S> {
-        agent::routes(self.clone(), Arc::new(source))
+        agent::routes(self.clone(), Arc::new(source)).merge(self.journal.route())
     }
 
     /// Waits until a backup is chosen, and calls `restore` until it succeeds. The operator shows its errors.
@@ -186,6 +191,7 @@ impl Default for Backups {
             files: watch::channel(Files::default()).1,
             restore_error: Arc::default(),
             retry: Arc::default(),
+            journal: Journal::default(),
         }
     }
 }

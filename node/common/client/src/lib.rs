@@ -14,6 +14,7 @@ mod error;
 pub mod galera;
 mod guard;
 pub mod import;
+pub mod journal;
 pub mod lock;
 pub mod manager;
 pub mod moves;

@@ -3,10 +3,12 @@
 
 mod children;
 pub mod files;
+mod oom;
 pub mod procfs;
 pub mod state;
 
 pub use children::Children;
+pub use oom::OomKills;
 
 /// Syncs the whole file system that contains `path`.
 pub fn sync_file_system(path: &std::path::Path) -> std::io::Result<()> {

@@ -43,3 +43,23 @@ pub fn remove(path: &Path) -> io::Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
+
+/// The size of the files below a folder, as a measure of progress. It skips what it cannot read, and ends after 100,000 files.
+pub fn folder_bytes(folder: &Path) -> u64 {
+    sum_files(folder, &mut 100_000)
+}
+
+fn sum_files(folder: &Path, files_left: &mut usize) -> u64 {
+    let Ok(entries) = fs::read_dir(folder) else { return 0 };
+    let mut sum = 0;
+    for entry in entries.flatten() {
+        if *files_left == 0 {
+            break;
+        }
+        *files_left -= 1;
+        // Does not follow symlinks.
+        let Ok(kind) = entry.metadata() else { continue };
+        sum += if kind.is_dir() { sum_files(&entry.path(), files_left) } else { kind.len() };
+    }
+    sum
+}
