@@ -1,0 +1,31 @@
+# One PostgreSQL with two replicas, without sharding. docs/sharded-database.md explains it.
+apiVersion: quartet.dev/v1alpha1
+kind: ShardedDatabase
+metadata: {name: store}
+spec:
+  version: "17"
+  shards: 1
+  replicasPerShard: 2
+  replication: {mode: sync} # a commit waits for one replica
+  storage: {size: 50Gi}
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  router:
+    resources:
+      requests: {cpu: 500m, memory: 1Gi}
+      limits: {memory: 1Gi}
+  databases: [{name: app, locale: en-US}] # the locale cannot be changed
+  users: [{name: app, database: app}]
+  tls: {enabled: true, required: true}
+  backup:
+    s3: {bucket: quartet-backups, prefix: prod, secretRef: {name: backup-bucket}}
+    keepFor: 14d
+  networkPolicy:
+    clients:
+      from: # your application, Prometheus and the console
+        - podSelector: {matchLabels: {store-client: "true"}}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: quartet-system}}
+          podSelector: {matchLabels: {app.kubernetes.io/name: quartet-console}}
+  deletionPolicy: Retain
