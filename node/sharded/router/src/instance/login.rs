@@ -110,6 +110,7 @@ impl Instance {
             failure: None,
             in_transaction: false,
             keep_open: false,
+            keeps_session: false,
             begin: None,
             watch: Box::pin(tokio::time::sleep(super::WATCH_INTERVAL)),
             has_written: false,

@@ -6,6 +6,7 @@ mod begin;
 mod catalog_check;
 mod copy;
 mod error;
+mod idle;
 mod incoming;
 mod lease;
 mod login;
@@ -23,6 +24,7 @@ use begin::Begin;
 use bytes::{Bytes, BytesMut};
 pub(crate) use catalog_check::CatalogCheck;
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
+use idle::STOP_IDLE_TIMER;
 pub(crate) use incoming::Incoming;
 use lease::LeaseCheck;
 pub(crate) use login::{Credentials, keep_alive};
@@ -41,9 +43,6 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 const PREPARED_LIMIT: usize = 500;
 const NOTICES_LIMIT: usize = 1000;
-/// Flush. PostgreSQL starts the timer of `idle_in_transaction_session_timeout` when it sends ReadyForQuery, and stops it at
-/// any message. This one has no response.
-const STOP_IDLE_TIMER: &[u8] = b"H\0\0\0\x04";
 
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Instance {
@@ -79,8 +78,10 @@ pub(crate) struct Instance {
     /// The error of the response that is being read.
     failure: Option<QueryError>,
     in_transaction: bool,
-    /// Each request is followed by [`STOP_IDLE_TIMER`], so PostgreSQL does not end the transaction for being idle.
+    /// Each request is followed by [`STOP_IDLE_TIMER`], so PostgreSQL does not close the connection for being idle.
     pub(crate) keep_open: bool,
+    /// The value of [`Self::keep_open`] between transactions.
+    keeps_session: bool,
     /// A BEGIN that PostgreSQL has not confirmed yet.
     begin: Option<Begin>,
     /// When a wait next checks the topology. One timer for all waits, because most are much shorter.
@@ -134,11 +135,6 @@ impl Instance {
         }
         self.broken = false;
         Ok(())
-    }
-
-    /// Until the next request.
-    pub(crate) async fn stop_idle_timer(&mut self) -> io::Result<()> {
-        self.write(STOP_IDLE_TIMER).await
     }
 
     /// Runs a statement before the next request, without waiting for it. If it fails, its transaction has failed.
@@ -288,6 +284,9 @@ impl Instance {
                     self.has_written &= self.in_transaction;
                     self.unread = self.unread.saturating_sub(1);
                     if self.unread == 0 {
+                        if self.keeps_session && !self.keep_open && !self.in_transaction {
+                            Box::pin(self.keep_session(true)).await;
+                        }
                         return self.failure.take().map_or(Ok(None), Err);
                     }
                     // The error of a skipped response is the cause of later ones in its transaction.

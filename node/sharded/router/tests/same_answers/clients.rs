@@ -139,20 +139,74 @@ fn only_the_time_of_the_client_counts_as_idle() {
     });
 }
 
-#[test]
-fn an_idle_session_ends_but_not_one_that_is_busy_on_another_shard() {
-    test(async |cluster| {
-        run(&cluster.other_client().await, "INSERT INTO data VALUES (1), (9)").await;
+/// The session begins with these options and statements, after which it must have an `idle_session_timeout` of one second.
+/// `number` is its own lock, and its own row on each shard.
+async fn check_idle_session(cluster: &Cluster, number: u32, options: &str, first: &str) {
+    let (client, connection) = connect(cluster.ports[0], "app", options).await;
+    run(&client, &format!("SELECT pg_advisory_lock({number})")).await;
+    run(&client, "CREATE TEMP TABLE own AS SELECT 7").await;
+    run(&client, first).await;
 
-        let ways = [("-c idle_session_timeout=1000", "SELECT"), ("", "SET idle_session_timeout = '1s'")];
-        let sessions = ways.map(async |(options, first)| {
-            let (client, connection) = connect(cluster.ports[0], "app", options).await;
-            run(&client, first).await;
-            run(&client, "SELECT id FROM data WHERE id = 9 AND pg_sleep(1.5) IS NULL").await;
-            assert_eq!(ids(&client).await, [1, 9], "{first}");
-            assert_eq!(code(&connection.await.unwrap().unwrap_err()), "57P05", "{first}");
-        });
-        futures::future::join_all(sessions).await;
+    // Shard 0 waits: between transactions, beside one, and after a commit in two phases.
+    let busy = "SELECT FROM data WHERE id = 99 AND pg_sleep(1.2) IS NULL";
+    let write = format!("UPDATE data SET value = 'x' WHERE id IN ({number}, {})", number + 5);
+    run(&client, busy).await;
+    run(&client, &format!("BEGIN; {busy}; {write}; COMMIT")).await;
+    run(&client, busy).await;
+
+    let state = lines(&client, "TABLE own; SHOW idle_session_timeout").await;
+    assert_eq!(state, ["7", "1s"], "{options}{first}");
+    assert_eq!(code(&connection.await.unwrap().unwrap_err()), "57P05", "{options}{first}");
+    let lock = format!("SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = {number}");
+    cluster.shards[0].until(&format!("NOT EXISTS ({lock})")).await;
+}
+
+#[test]
+fn an_idle_session_ends_but_one_that_is_busy_on_another_shard_loses_nothing() {
+    test(async |cluster| {
+        let limit = "SET idle_session_timeout = '1s'";
+        let other = cluster.other_client().await;
+        run(&other, "INSERT INTO data SELECT generate_series(1, 99)").await;
+        run(&other, &format!("CREATE PROCEDURE set_limit() LANGUAGE plpgsql AS $$BEGIN {limit}; END$$"))
+            .await;
+
+        let in_transaction = format!("BEGIN; TABLE data; {limit}; COMMIT");
+        tokio::join!(
+            check_idle_session(&cluster, 1, "-c idle_session_timeout=1000", "RESET ALL"),
+            check_idle_session(&cluster, 2, "", limit),
+            check_idle_session(&cluster, 3, "", &in_transaction),
+            check_idle_session(&cluster, 4, "", "SELECT set_config('idle_session_timeout', '1000', false)"),
+            check_idle_session(&cluster, 5, "", "CALL set_limit()"),
+        );
+    });
+}
+
+#[test]
+fn the_idle_session_timeout_of_a_role_a_database_or_a_server_counts_the_same() {
+    test(async |cluster| {
+        run(&cluster.other_client().await, "INSERT INTO data SELECT generate_series(1, 99)").await;
+        let mut superusers = Vec::new();
+        for shard in &cluster.shards {
+            let superuser = shard.superuser().await;
+            run(&superuser, "SET idle_session_timeout = 0; ALTER ROLE quartet SET idle_session_timeout = 0")
+                .await;
+            superusers.push(superuser);
+        }
+
+        for owner in ["ROLE app", "DATABASE postgres", "SYSTEM"] {
+            for (shard, superuser) in cluster.shards.iter().zip(&superusers) {
+                run(superuser, &format!("ALTER {owner} SET idle_session_timeout = '1s'")).await;
+                run(superuser, "SELECT pg_reload_conf()").await;
+                let shown =
+                    async || lines(&shard.client("postgres").await, "SHOW idle_session_timeout").await;
+                until_true("new sessions have the limit", async || shown().await == ["1s"]).await;
+            }
+
+            check_idle_session(&cluster, 1, "", &format!("SELECT '{owner}'")).await;
+            for superuser in &superusers {
+                run(superuser, &format!("ALTER {owner} RESET idle_session_timeout")).await;
+            }
+        }
     });
 }
 

@@ -31,6 +31,8 @@ const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_setting
 /// Not sent when a connection is opened, so that clients with different names can share it.
 pub(in crate::session) const APPLICATION_NAME: &str = "application_name";
 
+pub(in crate::session) const IDLE_SESSION: &str = "idle_session_timeout";
+
 #[derive(Default)]
 pub(in crate::session) struct SessionSettings {
     /// The session's settings, as they were last read outside of a transaction.
@@ -44,6 +46,8 @@ pub(in crate::session) struct SessionSettings {
 
     /// It holds advisory locks that last until the end of the session.
     pub(in crate::session) holds_locks: bool,
+    /// It has had an `idle_session_timeout`, which the shards must not apply.
+    pub(in crate::session) limits_idle_time: bool,
 }
 
 /// What must be read back when a transaction ends.
@@ -114,6 +118,9 @@ impl SessionSettings {
 
     /// Outside of a transaction: gives a connection the session's settings.
     pub(super) async fn apply(&self, instance: &mut Instance) -> Result<(), QueryError> {
+        if instance.keeps_session() != self.limits_idle_time {
+            instance.keep_session(self.limits_idle_time).await;
+        }
         if instance.settings != self.version
             && let Some(sql) = self.sql()
         {
@@ -204,6 +211,14 @@ pub(in crate::session) fn locks_lost() -> SqlError {
 }
 
 impl Connections {
+    /// From now on, no shard closes a connection of the session for being idle.
+    pub(in crate::session) async fn stop_idle_timers(&mut self) {
+        self.settings.limits_idle_time = true;
+        for instance in self.all() {
+            instance.keep_session(true).await;
+        }
+    }
+
     /// Outside of a transaction: finds out what is left of the changes.
     pub(in crate::session) async fn read_back(
         &mut self,
@@ -242,6 +257,10 @@ impl Connections {
                     values.insert(name, value);
                 }
             }
+        }
+
+        if values.get(IDLE_SESSION).is_some_and(|value| value != "0") {
+            self.stop_idle_timers().await;
         }
 
         self.settings.note_change();

@@ -130,6 +130,9 @@ impl Session {
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.
         self.transaction.timers_of_login = Timers::read(instance).await.unwrap_or_default();
+        if self.transaction.timers_of_login.idle_session.is_some() {
+            self.transaction.connections.stop_idle_timers().await;
+        }
 
         Backend::KeyData.write_with(&mut self.client.out, |out| {
             out.put_u32(self.context.handle.key.0);

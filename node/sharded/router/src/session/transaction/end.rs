@@ -67,7 +67,7 @@ impl Transaction {
 
         let mut instances = self.connections.several(&transaction.connections(|_| true));
         for instance in &mut instances {
-            instance.keep_open = false;
+            instance.keep_open = instance.keeps_session();
         }
         if instances.len() > 1 && !transaction.changes.is_empty() {
             // The transaction's settings may have ended differently, for example on a shard that was prepared.

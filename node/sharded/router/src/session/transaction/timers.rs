@@ -1,6 +1,6 @@
 //! The settings that are about the connection to the client. The router enforces them, because no shard sees the client.
 //!
-//! A shard would count the time in which the router works with other shards as idle. So the router stops its timer: see
+//! A shard would count the time in which the router works with other shards as idle. So the router stops its timers: see
 //! [`Instance::keep_open`](crate::instance::Instance::keep_open).
 
 use std::time::Duration;
@@ -10,9 +10,9 @@ use quartet_client::database::ROUTER_CHECK_INTERVAL;
 use super::Transaction;
 use crate::instance::{Instance, QueryError};
 use crate::pool::SettingValues as Values;
+use crate::session::connections::settings::IDLE_SESSION;
 
 const IDLE: &str = "idle_in_transaction_session_timeout";
-const IDLE_SESSION: &str = "idle_session_timeout";
 const CLIENT_CHECK: &str = "client_connection_check_interval";
 const SETTINGS: [&str; 3] = [IDLE, IDLE_SESSION, CLIENT_CHECK];
 const UNITS_MS: [(&str, u64); 5] =
@@ -71,13 +71,18 @@ impl Transaction {
                 }
             }
         }
+        if timers.idle_session.is_some() {
+            self.connections.stop_idle_timers().await;
+        }
         Ok(())
     }
 
     /// Whether a shard that joins may get a limit for idle time, also by a rollback to a savepoint.
     pub(super) fn may_limit_idle_time(&self) -> bool {
         let of_session = self.timers_of_login.with(self.connections.settings.values());
-        of_session.idle.is_some() || self.open.as_ref().is_some_and(|open| open.timers.is_some())
+        of_session.idle.is_some()
+            || self.connections.settings.limits_idle_time
+            || self.open.as_ref().is_some_and(|open| open.timers.is_some())
     }
 
     /// Before the session works for its client.
