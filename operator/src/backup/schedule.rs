@@ -4,8 +4,9 @@ use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
 use quartet_client::backup::{self, Checks, Start, Summary, Target, options::ExtendedTarget};
 use quartet_crds::{
-    common::{BackupAttempt, BackupStatus, StoredBackup},
+    common::{Backup, BackupAttempt, BackupStatus, StoredBackup},
     conditions::{MESSAGE_LENGTH, Observation, Reason, Type},
+    duration::Duration,
 };
 
 use super::{
@@ -97,7 +98,34 @@ pub(super) fn next(
     if !matches!(condition.reason, Reason::BackupCurrent | Reason::BackupPending) {
         decision.events.push((true, condition.reason.as_str(), condition.message.clone()));
     }
-    decision.backed_up = Some(condition);
+    decision.backed_up = Some(warn_of_short_retention(spec, condition));
+}
+
+/// Such a `keepFor` keeps next to nothing, so its unit is probably a mistake.
+fn warn_of_short_retention(spec: &Backup, condition: Observation) -> Observation {
+    let is_short = |period: &Duration| {
+        period
+            .length()
+            .zip(interval(&spec.schedule))
+            .is_some_and(|(period, interval)| period < interval.unsigned_abs())
+    };
+    if !spec.keep_for.as_ref().is_some_and(is_short) {
+        return condition;
+    }
+
+    let message = format!(
+        "{} Warning: spec.backup.keepFor is shorter than the interval of the schedule. The unit m \
+         means minutes; write 30d for a month.",
+        condition.message
+    );
+    Observation::new(Type::BackedUp, condition.status, condition.reason, message)
+}
+
+/// The shortest time between two of the schedule's first backups. The start is fixed, so that the result never changes.
+fn interval(schedule: &str) -> Option<SignedDuration> {
+    let times = std::iter::successors(Some(Timestamp::UNIX_EPOCH), |last| after(schedule, *last));
+    let times: Vec<Timestamp> = times.skip(1).take(8).collect();
+    times.windows(2).map(|pair| pair[1].duration_since(pair[0])).min()
 }
 
 /// The error says why no backup can start.

@@ -116,3 +116,20 @@ fn wrong_options_name_their_field() {
         assert!(world.faults().starts_with(start), "{patch}: {}", world.faults());
     }
 }
+
+#[test]
+fn a_retention_that_is_shorter_than_the_interval_is_valid_with_a_warning() {
+    for (schedule, period, warns) in [
+        ("0 3 * * *", "6m", true),
+        ("0 3 * * *", "24h", false),
+        ("0 3 * * 1-5", "1d", false),
+        ("@weekly", "6 d", true),
+        ("@monthly", "30d", false),
+        ("*/5 * * * *", "6m", false),
+    ] {
+        let mut world = World::new("backup", json!({"schedule": schedule, "keepFor": period}));
+        assert_eq!(world.faults(), "");
+        let message = world.reconcile(Plan::settled()).1.backed_up.unwrap().message;
+        assert_eq!(message.contains("keepFor is shorter"), warns, "{schedule}: {message}");
+    }
+}
