@@ -165,10 +165,11 @@ impl<'a> ClusterView<'a> {
     }
 
     /// One member may be evicted: all are Synced, or only one is not and its pod is not ready. Kubernetes already
-    /// counts that pod as unavailable, so it does not evict another one.
+    /// counts that pod as unavailable, so it does not evict another one. A cluster that is about to grow keeps its only
+    /// member.
     pub fn can_lose_one(&self, members: u16) -> bool {
         match self.unsynced(members)[..] {
-            [] => true,
+            [] => members != 1,
             [one] => !self.pod(one).is_some_and(pods::is_ready),
             _ => false,
         }
