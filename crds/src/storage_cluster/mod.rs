@@ -262,6 +262,9 @@ pub struct StorageClusterStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
+    /// The number of copies that the files have got. It follows a higher `spec.copies` when those are made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refill: Option<RefillStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -270,18 +273,22 @@ pub struct StorageClusterStatus {
     pub backup: common::BackupStatus,
 }
 
-/// Present while replaced volumes receive their copies. Evictions, restarts and the removal of members wait for that.
+/// Present while replaced volumes receive their copies, or the files get more copies. Evictions, restarts and the removal
+/// of members wait for that.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefillStatus {
-    /// The pods with these volumes.
+    /// The pods that receive copies.
     #[serde(default)]
     #[schemars(length(max = 32))]
     pub members: Vec<String>,
+    /// The new number of copies of each file, if it has increased.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub growing_to: Option<i32>,
     /// The lowest number of missing copies so far. Absent until the members have joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies_left: Option<i64>,
-    /// When the last of the volumes was found to be new.
+    /// When the last of the volumes was found to be new, or the number of copies increased.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// When copies last arrived. Absent while one of the pods is not ready.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use quartet_client::additions::Additions;
 use quartet_client::storage::admin::MEMBERS_MAX;
 use quartet_client::storage::s3::{HOSTS_FILE, PUBLIC_FILE, S3Hosts, S3Key, S3Public, S3Settings};
 use quartet_storage::{COPIES_MAX, S3, Settings};
@@ -100,8 +101,9 @@ pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
         quartet_member::Settings { backups, ..member.settings(cluster.name.clone(), http, 1, Some(tokens))? };
     let port = if member.peers.is_none() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
+    let additions = s3.additions()?;
     let (s3, hosts, public) = s3.settings()?;
-    let settings = Settings { s3, ..cluster.settings(member, blocks) };
+    let settings = Settings { s3, additions, ..cluster.settings(member, blocks) };
     let stops = stops()?;
     let member = quartet_storage::start_with_public(settings, hosts, public).await?;
     tracing::info!(id, %http, "serving");
@@ -127,6 +129,15 @@ impl Cluster {
 }
 
 impl S3Options {
+    /// The operator puts the additions beside the settings of S3.
+    fn additions(&self) -> Result<watch::Receiver<Additions>, FileError> {
+        let Some(folder) = self.s3_settings.as_deref().and_then(Path::parent) else {
+            return Ok(watch::channel(Additions::default()).1);
+        };
+        let folder = quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| folder.to_owned());
+        files::follow(move || Additions::read(folder).map_err(|error| FileError::Wrong(error.to_string())))
+    }
+
     fn settings(self) -> anyhow::Result<(Option<S3>, watch::Receiver<S3Hosts>, watch::Receiver<S3Public>)> {
         let Some((listen, path)) = self.listen.zip(self.s3_settings) else {
             return Ok((None, watch::channel(S3Hosts::default()).1, watch::channel(S3Public::default()).1));

@@ -35,8 +35,10 @@ pub(crate) async fn announce(storage: &Storage) -> Result<(), NamingError> {
         return Ok(());
     }
 
+    let replace_after =
+        storage.settings.additions.borrow().replace_after().or(storage.settings.replace_after);
     let is_absent = |node: &u16| {
-        let Some(limit) = storage.settings.replace_after else { return false };
+        let Some(limit) = replace_after else { return false };
         let seen = storage.peers.health.of(*node).unwrap_or_default();
         if NodeSet(layout.absent).contains(*node) {
             !seen.was_reached || seen.silent_since.is_some()

@@ -36,12 +36,11 @@ pub(crate) async fn keep_leading(storage: &Storage) {
     let mut emptied_since = None;
     let mut upkeep = s3::Upkeep::default();
     let mut common = CommonVersion::default();
-    let wanted_level = if storage.settings.replace_after.is_some() { ABSENT_LEVEL } else { SPARSE_LEVEL };
     loop {
         tokio::time::sleep(POLL).await;
         // What fails is tried again in the next round.
-        if storage.view.layout().level < wanted_level {
-            let _ = raise_level(storage, wanted_level, &mut common).await;
+        if storage.view.layout().level < ABSENT_LEVEL {
+            let _ = raise_level(storage, &mut common).await;
         }
         if storage.shell.leads(GROUP) && storage.view.layout().is_upgraded() {
             limit_voters(storage, &mut common).await;
@@ -53,7 +52,7 @@ pub(crate) async fn keep_leading(storage: &Storage) {
 }
 
 /// A member of an older version would skip the commands of the level, and its state would diverge.
-async fn raise_level(storage: &Storage, wanted: u32, common: &mut CommonVersion) -> Result<(), NamingError> {
+async fn raise_level(storage: &Storage, common: &mut CommonVersion) -> Result<(), NamingError> {
     let (report, versions) = (storage.shell.report().await, storage.shell.versions());
     let Some(members) = report.groups.first().map(|group| group.configuration.members()) else {
         return Ok(());
@@ -61,7 +60,7 @@ async fn raise_level(storage: &Storage, wanted: u32, common: &mut CommonVersion)
     let oldest = common.observe(report.id, members, &versions);
 
     for (level, version) in LEVELS {
-        let is_next = level > storage.view.layout().level && level <= wanted;
+        let is_next = level > storage.view.layout().level;
         if storage.shell.leads(GROUP) && is_next && version <= oldest {
             return storage.names.execute(command::Kind::Level(level)).await.map(drop);
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quartet_client::additions::Additions;
 use quartet_client::storage::s3::{S3Hosts, S3Public, S3Settings};
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
@@ -52,6 +53,8 @@ pub struct Settings {
     pub s3: Option<S3>,
     /// A file with the URL of a MySQL database that gets a copy of the metadata.
     pub mysql_url_file: Option<PathBuf>,
+    /// Settings that can change while the member runs. They override those above.
+    pub additions: watch::Receiver<Additions>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +95,7 @@ impl Settings {
             zone: None,
             s3: None,
             mysql_url_file: None,
+            additions: watch::channel(Additions::default()).1,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! StorageCluster. `raft` contains what it shares with other kinds that use Raft.
 
 mod call;
+mod growth;
 mod layout;
 mod mysql;
 mod observe;

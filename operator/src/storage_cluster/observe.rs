@@ -35,6 +35,8 @@ pub struct Observed {
     pub warnings: BTreeMap<u16, Warnings>,
     /// The answers of the members in `status.refill`. None from older versions.
     pub refills: BTreeMap<u16, Option<Refill>>,
+    /// The number of copies that the files have reached. The leader is asked only while they get more.
+    pub reached_copies: Option<u64>,
     /// The levels of the members' versions, if there are four pods.
     pub levels: BTreeMap<u16, u32>,
 }
@@ -55,8 +57,19 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     let zones = zones(ctx, &cluster.members.pods).await;
     let warnings = warnings(ctx, &cluster).await;
     let refills = Box::pin(refills(ctx, obj, &cluster)).await;
+    let reached_copies = Box::pin(reached_copies(ctx, obj, &cluster)).await;
     let levels = Box::pin(levels(ctx, &cluster)).await;
-    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones, warnings, refills, levels })
+    Ok(Observed {
+        cluster,
+        own_secrets,
+        mysql_secrets,
+        galera_needs_ca,
+        zones,
+        warnings,
+        refills,
+        reached_copies,
+        levels,
+    })
 }
 
 async fn refills(
@@ -78,6 +91,19 @@ async fn refills(
         }
     };
     ask_some(ctx, cluster, refills, ask).await
+}
+
+async fn reached_copies(ctx: &Context, obj: &StorageCluster, cluster: &raft::Observed) -> Option<u64> {
+    obj.status.as_ref()?.refill.as_ref()?.growing_to?;
+
+    let leads = |ordinal: u16| cluster.report(ordinal).is_some_and(|report| report.storage.is_some());
+    let ask = |member: MemberClient| async move {
+        match member.growth().await {
+            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+            answer => answer.map(|growth| growth.reached_copies),
+        }
+    };
+    ask_some(ctx, cluster, leads, ask).await.into_values().min()?
 }
 
 async fn levels(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, u32> {

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use quartet_client::storage::{
-    admin::MYSQL_CA,
-    s3::{HOSTS_FILE, PUBLIC_FILE},
+use quartet_client::{
+    additions,
+    storage::{
+        admin::MYSQL_CA,
+        s3::{HOSTS_FILE, PUBLIC_FILE},
+    },
 };
 use quartet_crds::{conditions::Reason, storage_cluster::StorageCluster};
 
 use super::{
-    Call, Observed, Valid, layout, recorded,
+    Call, Observed, Valid, growth, layout, recorded,
     refill::{Refill, close_budget},
     s3,
     status::counted,
@@ -29,7 +32,8 @@ use crate::{
 
 pub(super) fn next(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan<Call> {
     let mut spec = ClusterView::new(&valid.members, recorded(obj), &seen.cluster, inputs);
-    let refill = Refill::next(obj, &spec, seen);
+    let (_, growth) = growth::next(obj, valid.copies, &spec, seen);
+    let refill = Refill::next(obj, growth, &spec, seen);
     spec.hold = refill.as_ref().and_then(Refill::hold);
 
     let mut desired = layout::needed(&spec, seen);
@@ -94,11 +98,13 @@ fn secrets(valid: &Valid, seen: &Observed, fresh: &str, plan: &mut Plan<Call>) {
     let public = serde_json::to_string(&public).unwrap_or_default();
     let url = valid.mysql.as_ref().and_then(|mysql| mysql.url(seen).ok()).unwrap_or_default();
     let ca = valid.mysql.as_ref().and_then(|mysql| mysql.ca(seen));
-    let mounted = hash([&settings, &hosts, &public, &url].into_iter().chain(&ca));
+    let additions = valid.additions.text();
+    let mounted = hash([&settings, &hosts, &public, &url].into_iter().chain(&ca).chain(&additions));
     let files = [(S3_SETTINGS, &settings), (HOSTS_FILE, &hosts), (PUBLIC_FILE, &public)];
     let mut data = BTreeMap::from(files.map(|(name, content)| (name.to_owned(), text(content))));
     data.extend((!url.is_empty()).then(|| (MYSQL_URL.to_owned(), text(&url))));
     data.extend(ca.map(|ca| (MYSQL_CA.to_owned(), text(&ca))));
+    data.extend(additions.map(|content| (additions::FILE.to_owned(), text(&content))));
     plan.apply.extend(of_keys.into_iter().map(Child::new));
     plan.apply.push(Child::new(secret(&set.parent, names::credentials(&set.name), data, None)));
     plan.apply.extend(refresh_mounts(set, &seen.cluster.members, &mounted));

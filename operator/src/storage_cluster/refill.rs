@@ -2,7 +2,8 @@
 //! because it could return with an empty volume too.
 //!
 //! A refill begins when a member reports a new incarnation. The member is not ready before the operator has added it,
-//! and the disruption budget is closed before that. The refill ends only on the member's proof.
+//! and the disruption budget is closed before that. The refill ends only on the member's proof. During a
+//! [growth](super::growth), all members count as refilling.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +14,10 @@ use quartet_crds::{
     storage_cluster::{RefillStatus, StorageCluster},
 };
 
-use super::{Call, Observed, layout, status::counted};
+use super::{Call, Observed, growth::Growth, layout, status::counted};
 use crate::{
     names,
-    plan::{Object, Plan, WAITING, member_list},
+    plan::{Object, Plan, WAITING, list},
     raft::{
         ClusterView,
         status::{Membership, membership},
@@ -32,13 +33,18 @@ const BUDGET_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 const NONE_UNAVAILABLE: Option<IntOrString> = Some(IntOrString::Int(0));
 
 pub(super) struct Refill {
-    members: BTreeSet<u16>,
+    growth: Option<Growth>,
     pub(super) status: RefillStatus,
 }
 
 impl Refill {
-    /// None if no replaced volume lacks copies.
-    pub(super) fn next(obj: &StorageCluster, view: &ClusterView<'_>, seen: &Observed) -> Option<Self> {
+    /// None if no volume waits for copies.
+    pub(super) fn next(
+        obj: &StorageCluster,
+        growth: Option<Growth>,
+        view: &ClusterView<'_>,
+        seen: &Observed,
+    ) -> Option<Self> {
         view.recorded.cluster?;
         let (set, now) = (&view.desired.set.name, view.inputs.now);
         let before = obj.status.as_ref().and_then(|status| status.refill.clone()).unwrap_or_default();
@@ -49,29 +55,42 @@ impl Refill {
             .chain(new.iter().copied())
             .chain(view.seen.reports.keys().copied().filter(|ordinal| awaits_replacement(view, *ordinal)))
             .filter(|ordinal| !has_ended(view, seen, *ordinal))
+            .chain(growth.iter().flat_map(|_| 0..view.desired.members))
             .collect();
         if members.is_empty() {
             return None;
         }
 
         let pods: Vec<String> = members.iter().map(|ordinal| names::member(set, *ordinal)).collect();
-        let mut status = if pods == before.members && new.is_empty() {
+        let growing_to = growth.map(|growth| growth.to.into());
+        let mut status = if pods == before.members && growing_to == before.growing_to && new.is_empty() {
             before
         } else {
-            RefillStatus { members: pods, started_at: Some(Time(now)), ..RefillStatus::default() }
+            RefillStatus { members: pods, growing_to, started_at: Some(Time(now)), ..RefillStatus::default() }
         };
 
-        let left: Option<u64> = members.iter().map(|ordinal| missing(view, seen, *ordinal)).sum();
+        let left = match growth {
+            Some(growth) => growth.missing,
+            None => members.iter().map(|ordinal| missing(view, seen, *ordinal)).sum(),
+        };
         let are_ready = members.iter().all(|ordinal| view.is_ready(*ordinal));
         record_progress(&mut status, left, are_ready, now);
-        Some(Self { members, status })
+        Some(Self { growth, status })
     }
 
     /// Why the operator restarts and removes no member now. A member that is not ready holds up these steps by itself, and
     /// its removal must stay possible.
     pub(super) fn hold(&self) -> Option<String> {
-        (self.status.progressed_at.is_some() && !self.status.stuck)
-            .then(|| format!("Waiting for the copies of the new volume of {}.", member_list(&self.members)))
+        let needs_restart = self.growth.is_some_and(|growth| growth.needs_restart);
+        (self.status.progressed_at.is_some() && !self.status.stuck && !needs_restart)
+            .then(|| format!("Waiting until {}.", self.goal()))
+    }
+
+    fn goal(&self) -> String {
+        match self.growth {
+            Some(growth) => format!("all files have {} copies", growth.to),
+            None => format!("the new volume of {} has its copies", list(&self.status.members)),
+        }
     }
 
     /// Adds no member before the budget is closed.
@@ -82,7 +101,7 @@ impl Refill {
 
         let adds_members = matches!(plan.reason, Reason::ReplacingMember | Reason::Growing);
         if adds_members && is_open && !is_overdue {
-            let message = format!("Closing the disruption budget for {}.", member_list(&self.members));
+            let message = format!("Closing the disruption budget for {}.", list(&self.status.members));
             return Plan::wait(plan.reason, message);
         }
 
@@ -94,16 +113,16 @@ impl Refill {
 
     /// Adds the refill to the condition `FullyReplicated`.
     pub(super) fn explain(&self, replicated: &mut Observation) {
-        let members = member_list(&self.members);
+        let goal = self.goal();
         let left =
             self.status.copies_left.map(|left| format!(" Copies to go: {}.", counted(left.unsigned_abs())));
         let own = if self.status.stuck {
             format!(
-                "The new volume of {members} has received no copy for 30 minutes. Evictions are allowed again, and can \
-                 lose the last copy of a file."
+                "No copy has arrived for 30 minutes, so evictions are allowed again. They can lose the last copy of a \
+                 file until {goal}."
             )
         } else {
-            format!("Evictions and restarts wait until the new volume of {members} has its copies.")
+            format!("Evictions and restarts wait until {goal}.")
         };
 
         let own = own + &left.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The status of a StorageCluster.
 
-use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_client::storage::admin::StorageReport;
 use quartet_crds::{
     conditions::{self, Observation, Reason, Status, Type},
@@ -9,10 +9,9 @@ use quartet_crds::{
     },
 };
 
-use super::{LABEL, Observed, StorageClusters, Valid, layout, recorded, refill::Refill, warnings};
+use super::{LABEL, Observed, StorageClusters, Valid, growth, layout, recorded, refill::Refill, warnings};
 use crate::{
     children::Parent,
-    names,
     plan::member_list,
     raft::{
         ClusterView,
@@ -32,7 +31,9 @@ pub(super) fn status(
     let (mut needed, mut refill) = (None, None);
     if let Some(valid) = verdict.valid {
         let mut spec = view_of(&valid.members);
-        refill = Refill::next(obj, &spec, seen);
+        let (copies, growth) = growth::next(obj, valid.copies, &spec, seen);
+        before.copies = copies.map(i32::from);
+        refill = Refill::next(obj, growth, &spec, seen);
         spec.hold = refill.as_ref().and_then(Refill::hold);
         needed = Some(layout::needed(&spec, seen));
         before.refill = refill.as_ref().map(|refill| refill.status.clone());
@@ -66,6 +67,7 @@ pub(super) fn status(
         cluster_id: before.cluster_id,
         operation: before.operation,
         recovery: before.recovery,
+        copies: before.copies,
         refill: before.refill,
     }
 }
@@ -159,7 +161,7 @@ fn fully_replicated(valid: &Valid, view: &ClusterView<'_>, report: Option<&Stora
     if let Some(message) = missing {
         return is_not(Reason::CopiesMissing, &message);
     }
-    if has_old_settings(view) {
+    if growth::pods_with_old_settings(view) > 0 {
         return is_not(
             Reason::Rebalancing,
             "Not all members have the current settings, which include the number of copies.",
@@ -178,14 +180,6 @@ fn fully_replicated(valid: &Valid, view: &ClusterView<'_>, report: Option<&Stora
         return is_not(Reason::Rebalancing, &message);
     }
     Observation::new(Type::FullyReplicated, true, Reason::AllCopiesStored, "Every file has all its copies.")
-}
-
-fn has_old_settings(view: &ClusterView<'_>) -> bool {
-    let current = view.desired.settings_hash();
-    let is_current = |pod: &Pod| {
-        pod.metadata.annotations.as_ref().and_then(|all| all.get(names::SETTINGS_HASH)) == Some(&current)
-    };
-    !view.seen.members.pods.values().all(is_current)
 }
 
 fn of_member(member: Member, valid: &Valid, view: &ClusterView<'_>, seen: &Observed) -> MemberStatus {

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use quartet_client::storage::{
-    admin::{MEMBERS_MAX, voters},
-    s3,
+use quartet_client::{
+    additions::Additions,
+    storage::{
+        admin::{MEMBERS_MAX, voters},
+        s3,
+    },
 };
 use quartet_console::fleet::Kind;
 use quartet_crds::{
     common::{ResourceAmounts, Resources},
+    duration::Duration,
     quantity,
     storage_cluster::{S3Spec, StorageCluster, StorageClusterSpec},
 };
@@ -39,6 +43,9 @@ const UNLIMITED_MEMORY: &str = "2Gi";
 pub struct Valid {
     /// The members, as in the spec. Members that still hold copies are kept in addition.
     pub members: Desired,
+    /// Copies of each file.
+    pub copies: u16,
+    pub additions: Additions,
     pub s3: S3Spec,
     pub mysql: Option<mysql::Target>,
     /// The console's key, if the console is enabled.
@@ -90,7 +97,10 @@ pub(super) fn restore(obj: &StorageCluster, inputs: &Inputs) -> Option<Valid> {
         files: vec![pod::secret(CREDENTIALS, names::credentials(&set.name))],
         set,
     };
-    Some(Valid { members, s3: spec.s3.clone(), mysql, console })
+
+    let mut additions = Additions::default();
+    additions.set_replace_after(spec.recovery.replace_after.as_ref().and_then(Duration::length));
+    Some(Valid { members, copies, additions, s3: spec.s3.clone(), mysql, console })
 }
 
 fn settings(
@@ -113,6 +123,7 @@ fn settings(
         ("QUARTET_S3_SETTINGS", file(S3_SETTINGS)),
         ("QUARTET_S3_UPLOAD_EXPIRY", spec.s3.upload_expiry.to_string()),
     ]);
+    // For members of 0.5.0, which read no additions.
     settings
         .extend(recovery.replace_after.as_ref().map(|after| ("QUARTET_REPLACE_AFTER", after.to_string())));
     settings.extend(mysql.then(|| ("QUARTET_MYSQL_URL_FILE", file(MYSQL_URL))));

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -34,6 +35,8 @@ pub struct Additions {
     extra_rights: BTreeMap<String, Entry<ExtraRights>>,
     /// `import.accept`.
     pub import_accept: Vec<String>,
+    /// A StorageCluster's `recovery.replaceAfter`. It is needed when a member is down, and then no other one restarts.
+    replace_after_seconds: Option<u64>,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
     #[serde(skip)]
     pub unknown: Vec<String>,
@@ -81,6 +84,14 @@ impl Additions {
         if rights != ExtraRights::default() {
             self.extra_rights.insert(user.to_owned(), Entry::Known(rights));
         }
+    }
+
+    pub fn replace_after(&self) -> Option<Duration> {
+        self.replace_after_seconds.map(Duration::from_secs)
+    }
+
+    pub fn set_replace_after(&mut self, time: Option<Duration>) {
+        self.replace_after_seconds = time.map(|time| time.as_secs());
     }
 
     /// The content of the [`FILE`]. None if there must be no file.

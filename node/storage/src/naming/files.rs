@@ -83,6 +83,11 @@ impl Totals {
         short.map(|(_, files)| files).sum()
     }
 
+    /// Whether a file that is not lost has fewer copies.
+    pub(super) fn any_has_fewer(&self, copies: u32) -> bool {
+        self.by_holders.keys().any(|(held, _)| (1..copies).contains(&held.count_ones()))
+    }
+
     fn count(&mut self, file: &File, is_added: bool) {
         let change = |total: &mut u64, by: u64| *total = if is_added { *total + by } else { *total - by };
         change(&mut self.size_bytes, file.size_bytes);

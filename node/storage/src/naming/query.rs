@@ -14,7 +14,7 @@ use super::message::{
 };
 use super::node_set::NodeSet;
 use super::queue::Row;
-use super::state::{Naming, Outcome, invalid, ordinal, refused};
+use super::state::{Naming, Outcome, invalid, majority, ordinal, refused};
 
 /// Files that a query for records looks at, so that it does not delay other requests.
 const PAGE_FILES: usize = 1000;
@@ -40,6 +40,9 @@ impl Naming {
             }
             query::Kind::ShortWithout(nodes) => {
                 answer::Kind::Count(self.files.totals.short_without(NodeSet(nodes)))
+            }
+            query::Kind::ReachedCopies(()) => {
+                self.reached_copies().map_or(not_found, |copies| answer::Kind::Count(copies.into()))
             }
             query::Kind::Object(query) => {
                 let unknown = || refused(Reason::Unsupported, "this version does not support the query");
@@ -154,6 +157,17 @@ impl Naming {
         let is_counted = |key: &&Uuid| self.queue.get(node, **key).is_some_and(Row::may_refill);
         let lost = self.files.totals.lost.iter().filter(is_counted).count();
         (self.queue.tally(node).refill - lost) as u64
+    }
+
+    /// Uploads may have left copies queued, but only beside a majority. One that began with a lower number has none.
+    fn reached_copies(&self) -> Option<u32> {
+        let staying = self.staying();
+        let copies = self.layout.wanted_copies(staying)?;
+
+        let are_queued = staying.count() >= copies && self.layout.unbalanced_after.is_none();
+        let are_made =
+            staying.iter().all(|node| self.queue.tally(node).new_layout == 0 && self.refill(node) == 0);
+        (are_queued && are_made && !self.files.totals.any_has_fewer(majority(copies))).then_some(copies)
     }
 
     fn held(&self, Held { node, after, until }: &Held) -> Records {

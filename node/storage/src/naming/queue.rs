@@ -13,6 +13,8 @@ use super::node_set::ORDINALS_MAX;
 const RETRIES_UNTIL_FAILED: u32 = 5;
 /// The error of a copy that was lost with a volume, until an attempt fails.
 pub(super) const NEW_VOLUME: &str = "the member has a new volume";
+/// The error of a copy that a new layout wants, until an attempt fails.
+pub(super) const NEW_LAYOUT: &str = "the copy moves to this member";
 const BACKOFF_MS: u64 = 1000;
 const BACKOFF_MS_MAX: u64 = 60_000;
 
@@ -68,10 +70,12 @@ impl Row {
     }
 }
 
-/// Numbers of a member's open rows. Each includes the next.
+/// Numbers of a member's open rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
-    /// See [`Row::may_refill`].
+    /// See [`NEW_LAYOUT`].
+    pub(super) new_layout: usize,
+    /// See [`Row::may_refill`]. This and the next number each include the following one.
     pub(super) refill: usize,
     pub(super) retried: usize,
     /// Those that are listed as failed.
@@ -83,6 +87,7 @@ impl Tally {
         let change = |total: &mut usize, holds: bool| {
             *total = if is_added { *total + usize::from(holds) } else { *total - usize::from(holds) };
         };
+        change(&mut self.new_layout, *row.error == *NEW_LAYOUT);
         change(&mut self.refill, row.may_refill());
         change(&mut self.retried, row.retries > 0);
         change(&mut self.failed, row.status() == RowStatus::Failed);

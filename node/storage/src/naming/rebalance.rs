@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::file::File;
 use super::message::{ABSENT_LEVEL, Arrange, Reason};
 use super::node_set::{NodeSet, ORDINALS_MAX};
+use super::queue::NEW_LAYOUT;
 use super::state::{DONE, Naming, Outcome, invalid, refused};
 
 /// Files that one command compares with the layout.
@@ -70,7 +71,7 @@ impl Naming {
             self.layout.unbalanced_after = last.map(|file| file.key.as_bytes().to_vec());
             for before in files {
                 let mut file = before.clone();
-                self.place(&mut file, at_ms, "the copy moves to this member");
+                self.place(&mut file, at_ms, NEW_LAYOUT);
                 self.files.replace(&before, &file);
             }
         }
@@ -137,7 +138,7 @@ impl Naming {
         Some((copies, NodeSet(self.layout.first(key, staying, copies).0 | substitutes.0)))
     }
 
-    fn staying(&self) -> NodeSet {
+    pub(super) fn staying(&self) -> NodeSet {
         self.layout.staying(self.nodes.keys().copied())
     }
 }

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use quartet_client::storage::admin::{Arrange, MEMBERS_MAX, Refill, StorageReport, Warnings};
+use quartet_client::storage::admin::{Arrange, Growth, MEMBERS_MAX, Refill, StorageReport, Warnings};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 
@@ -27,6 +27,7 @@ const LOST_NAMES_MAX: u32 = 10;
 pub(crate) fn routes(storage: Arc<Storage>) -> Router {
     Router::new()
         .route("/v1/storage/arrange", post(arrange))
+        .route("/v1/storage/growth", get(growth))
         .route("/v1/storage/refill", get(refill))
         .route("/v1/storage/warnings", get(warnings))
         .with_state(storage)
@@ -82,6 +83,10 @@ async fn refill(State(storage): State<Arc<Storage>>) -> Result<Json<Refill>, Ref
         queued.saturating_sub(storage.repair.unconfirmed_copies()).max(u64::from(queued > 0 || has_untried))
     });
     Ok(Json(Refill { incarnation, missing }))
+}
+
+async fn growth(State(storage): State<Arc<Storage>>) -> Result<Json<Growth>, Refusal> {
+    Ok(Json(Growth { reached_copies: storage.names.count(query::Kind::ReachedCopies(())).await? }))
 }
 
 async fn warnings(State(storage): State<Arc<Storage>>) -> Result<Json<Warnings>, Refusal> {

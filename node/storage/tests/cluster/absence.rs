@@ -2,19 +2,25 @@
 
 use std::time::Duration;
 
+use quartet_client::additions::Additions;
 use quartet_client::storage::StoredFile;
+use quartet_storage::Settings;
 use quartet_test_support::{until, until_true};
+use tokio::sync::watch;
 
 use crate::common::Cluster;
 
 const DEAD: u16 = 3;
 
 /// Four members in the zones a, b, c and a. Returns the files, and how many of them the fourth member has.
-async fn with_files(replace_after: Option<Duration>, percent: u64) -> (Cluster, Vec<StoredFile>, usize) {
+async fn with_files(
+    change: impl Fn(&mut Settings) + Send + Sync + 'static,
+) -> (Cluster, Vec<StoredFile>, usize) {
     let mut cluster = Cluster::stopped(4);
     cluster.change = Box::new(move |node, settings| {
         settings.zone = Some(format!("zone-{}", node % 3));
-        (settings.replace_after, settings.replace_fill_percent) = (replace_after, percent);
+        settings.replace_fill_percent = 100;
+        change(settings);
     });
     let cluster = cluster.started().await;
     cluster.leader("all zones are known", |report| report.zones.len() == 4).await;
@@ -46,7 +52,7 @@ async fn shows_too_few_copies(cluster: &Cluster, files: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_four_members_three_vote_so_that_any_zone_may_fail() {
-    let (mut cluster, files, held) = with_files(None, 100).await;
+    let (mut cluster, files, held) = with_files(|_| {}).await;
     until_true("three members vote", async || {
         let (_, report) = cluster.leader("a leader", |_| true).await;
         let now = &report.groups[0].configuration;
@@ -68,8 +74,12 @@ async fn of_four_members_three_vote_so_that_any_zone_may_fail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn others_have_further_copies_until_the_member_returns() {
-    let (mut cluster, files, held) = with_files(Some(Duration::from_secs(3)), 100).await;
+    let (operator, additions) = watch::channel(Additions::default());
+    let (mut cluster, files, held) = with_files(move |settings| settings.additions = additions.clone()).await;
     cluster.stop_node(DEAD).await;
+    shows_too_few_copies(&cluster, held).await;
+
+    operator.send_modify(|additions| additions.set_replace_after(Some(Duration::from_secs(3))));
     until_true("the others have three copies", async || files.iter().all(|it| copies(&cluster, it, 3) == 3))
         .await;
     assert_eq!(cluster.settled(4).await.holders[&DEAD], held as u64, "its own copies stay listed");
@@ -85,7 +95,11 @@ async fn others_have_further_copies_until_the_member_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn further_copies_do_not_use_the_reserve() {
-    let (mut cluster, files, held) = with_files(Some(Duration::from_secs(3)), 0).await;
+    let (mut cluster, files, held) = with_files(|settings| {
+        settings.replace_after = Some(Duration::from_secs(3));
+        settings.replace_fill_percent = 0;
+    })
+    .await;
     cluster.stop_node(DEAD).await;
 
     let client = cluster.client(1);

@@ -80,6 +80,21 @@ impl World {
         }
     }
 
+    /// Writes only a majority of the copies, and returns the key.
+    fn upload(&mut self, copies: u32) -> Vec<u8> {
+        let key: Vec<u8> =
+            uuid::Builder::from_random_bytes(self.random.u128(..).to_be_bytes()).into_uuid().into();
+        let held: Vec<Copy> = (0..=copies / 2).map(copy).collect();
+        for copy in &held {
+            self.disks[copy.node as usize].insert(key.clone());
+        }
+
+        let (sha256, digest) = (vec![0; 32], vec![0; 16]);
+        let file = File { key: key.clone(), name: "a".into(), sha256, digest, copies, ..File::default() };
+        self.apply(Kind::Register(Register { file: Some(file), held, missing: vec![] }));
+        key
+    }
+
     /// What `repair` does.
     fn repair(&mut self, node: u32) -> Kind {
         let work = Work { node, all: true, limit: 1000, ..Work::default() };
@@ -272,4 +287,41 @@ fn no_order_of_commands_loses_a_copy_and_all_copies_end_where_they_belong() {
         objects += state.objects.len();
     }
     assert!(objects > 0);
+}
+
+#[test]
+fn more_copies_are_reached_when_the_earlier_files_have_them_although_uploads_continue() {
+    for seed in 0..40 {
+        let disks = vec![BTreeSet::new(); MEMBERS as usize];
+        let mut world =
+            World { naming: machine(), index: 0, random: Rng::with_seed(seed), disks, late: Vec::new() };
+        world.apply(Kind::Level(4));
+        world.join(0, 1);
+        let earlier: BTreeSet<Vec<u8>> = (0..20).map(|_| world.upload(1)).collect();
+
+        let members = world.random.u32(2..=MEMBERS);
+        let copies = world.random.u32(2..=members);
+        let is_reached = (0..2000).any(|_| {
+            let node = world.random.u32(..members);
+            match world.random.u8(..8) {
+                0 | 1 => world.join(node, copies),
+                2 => world.apply(Kind::Rebalance(0)),
+                // It began before the change.
+                3 => drop(world.upload(1)),
+                _ => {
+                    let progress = world.repair(node);
+                    world.apply(progress);
+                }
+            }
+            world.upload(copies);
+            world.ask(query::Kind::ReachedCopies(())) == Reply::Count(copies.into())
+        });
+
+        assert!(is_reached, "seed {seed}");
+        for file in world.state().files {
+            let on_disk = world.disks.iter().filter(|disk| disk.contains(&file.key)).count();
+            let least = if earlier.contains(&file.key) { copies } else { copies / 2 + 1 };
+            assert!(on_disk >= least as usize, "seed {seed}: {on_disk} of {copies} copies");
+        }
+    }
 }

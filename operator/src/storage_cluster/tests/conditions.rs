@@ -50,7 +50,7 @@ fn lost_files_are_named() {
 
 #[test]
 fn copies_of_a_member_that_is_away_or_empty_do_not_count() {
-    let waits = "Evictions and restarts wait until the new volume of member 2 has its copies. ";
+    let waits = "Evictions and restarts wait until the new volume of files-2 has its copies. ";
     for (cluster, refill) in
         [(reporting(|_| {}).cut(2).later(), ""), (reporting(|_| {}).wiped(2).later(), waits)]
     {

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quartet_client::{admin::MemberReport, storage::admin::Refill};
+use quartet_client::{
+    admin::MemberReport,
+    storage::admin::{Refill, StorageReport},
+};
 use uuid::Uuid;
 
 use super::Cluster;
@@ -15,6 +18,10 @@ pub(super) struct Files {
     registered: BTreeMap<u16, Uuid>,
     /// A member fetches one copy in so many seconds. None: it fetches nothing.
     pub(super) pace: Option<i64>,
+    /// The number of copies after [`Self::grow`], otherwise 0.
+    wanted: usize,
+    /// UIDs of the pods that started with a lower number.
+    outdated: BTreeSet<String>,
 }
 
 impl Files {
@@ -26,6 +33,29 @@ impl Files {
 
         cluster.own.state.files.copies = (0..files).map(holders).collect();
         cluster.own.state.files.pace = Some(1);
+    }
+
+    /// Changes the spec. The copies are queued when a pod with the new number has joined.
+    pub(super) fn grow(cluster: &mut Cluster, members: i32, copies: u16) {
+        cluster.change(|spec| (spec.replicas, spec.copies) = (members, Some(copies.into())));
+        cluster.own.state.files.wanted = copies.into();
+        cluster.own.state.files.outdated = cluster.pods.values().map(|pod| pod.uid.clone()).collect();
+    }
+
+    /// The report with the numbers of these files, once they grow.
+    pub(super) fn counted(&self, mut report: StorageReport) -> StorageReport {
+        if self.wanted > 0 {
+            report.files = self.copies.len() as u64;
+            for (ordinal, held) in &mut report.holders {
+                let written = self.copies.iter().filter_map(|copies| copies.get(ordinal));
+                *held = written.filter(|volume| Some(*volume) == self.registered.get(ordinal)).count() as u64;
+            }
+        }
+        report
+    }
+
+    pub(super) fn reached_copies(&self) -> Option<u64> {
+        self.copies.iter().map(|copies| copies.len() as u64).min().filter(|_| self.queued() == 0)
     }
 
     /// The copies that the naming service knows to be missing.
@@ -42,7 +72,11 @@ impl Files {
     /// Whether all copies are on the current volumes.
     pub(super) fn are_complete(cluster: &Cluster) -> bool {
         let files = &cluster.own.state.files;
-        cluster.claims.iter().all(|(ordinal, claim)| files.missing(*ordinal, claim.volume.incarnation) == 0)
+        files.copies.iter().all(|copies| copies.len() >= files.wanted)
+            && cluster
+                .claims
+                .iter()
+                .all(|(ordinal, claim)| files.missing(*ordinal, claim.volume.incarnation) == 0)
     }
 
     /// Members that have joined register their volumes, and fetch copies from each other.
@@ -55,6 +89,9 @@ impl Files {
 
         let files = &mut cluster.own.state.files;
         files.registered.extend(up.iter().copied());
+        if up.iter().any(|(ordinal, _)| !files.outdated.contains(&cluster.pods[ordinal].uid)) {
+            files.queue_wanted_copies();
+        }
         if files.pace.is_none_or(|pace| cluster.second % pace != 0) {
             return;
         }
@@ -76,6 +113,16 @@ impl Files {
         };
         for (file, copies) in cluster.own.state.files.copies.iter().enumerate() {
             assert!(copies.iter().any(exists), "file {file} has lost its last copy");
+        }
+    }
+
+    fn queue_wanted_copies(&mut self) {
+        for copies in &mut self.copies {
+            for ordinal in self.registered.keys() {
+                if copies.len() < self.wanted {
+                    copies.entry(*ordinal).or_insert(Uuid::max());
+                }
+            }
         }
     }
 

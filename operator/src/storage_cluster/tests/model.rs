@@ -73,7 +73,7 @@ impl OnRaft for Storage {
             report.storage = Some(StorageReport {
                 upgraded: is_upgraded(cluster),
                 under_replicated: state.report.under_replicated + state.files.queued(),
-                ..state.report.clone()
+                ..state.files.counted(state.report.clone())
             });
         }
 
@@ -97,6 +97,9 @@ impl OnRaft for Storage {
             zones: state.zones.clone(),
             warnings: state.warnings.clone(),
             refills,
+            reached_copies: leader
+                .filter(|leader| is_new(cluster, *leader))
+                .and(state.files.reached_copies()),
             levels,
         }
     }

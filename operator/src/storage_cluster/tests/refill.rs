@@ -1,4 +1,4 @@
-//! Volumes are replaced. The model checks after every step that each file has a copy.
+//! Volumes are replaced, and files get more copies. The model checks after every step that each file has a copy.
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quartet_crds::conditions::{Reason, Type};
@@ -19,6 +19,15 @@ fn refilling(members: i32) -> Cluster {
     let mut cluster = with_files(members, 3);
     cluster.own.state.files.pace = None;
     cluster.wiped(1).later().settled()
+}
+
+/// The operator has just seen the larger spec. Each pair has the members and the copies.
+fn growing(from: (i32, u16), to: (i32, u16)) -> Cluster {
+    let mut cluster = cluster().with_spec(|spec| spec.copies = Some(from.1.into())).scaled(from.0).settled();
+    Files::store(&mut cluster, FILES, from.1.into());
+    Files::grow(&mut cluster, to.0, to.1);
+    cluster.reconcile(usize::MAX);
+    cluster
 }
 
 /// What the API server does with an eviction.
@@ -45,7 +54,7 @@ fn the_budget_is_closed_until_a_replaced_volume_has_its_copies() {
     assert!(cluster.is_settled() && !may_evict(&cluster, 0) && !may_evict(&cluster, 1));
     let (status, reason, message) = condition(&cluster.status().conditions, Type::FullyReplicated);
     assert_eq!([status, reason], ["False", "CopiesMissing"]);
-    assert!(message.contains("new volume of member 1 has its copies. Copies to go: 12."), "{message}");
+    assert!(message.contains("new volume of files-1 has its copies. Copies to go: 12."), "{message}");
     assert_eq!(cluster.status().refill.unwrap().members, ["files-1"]);
 
     cluster.own.state.files.pace = Some(1);
@@ -100,14 +109,14 @@ fn restarts_and_removals_wait_for_the_copies() {
     cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
     cluster.rounds(60);
     assert_eq!((uids(&cluster), cluster.plan().reason), (before.clone(), Reason::RolloutWaiting));
-    assert!(cluster.plan().message.contains("new volume of member 1"), "{}", cluster.plan());
+    assert!(cluster.plan().message.contains("new volume of files-1"), "{}", cluster.plan());
     cluster.own.state.files.pace = Some(1);
     assert!(uids(&cluster.settled()).iter().all(|uid| !before.contains(uid)));
 
     let mut cluster = refilling(7).scaled(6);
     cluster.rounds(60);
     assert_eq!((cluster.claims.len(), cluster.plan().reason), (7, Reason::Shrinking));
-    assert!(cluster.plan().message.contains("new volume of member 1"), "{}", cluster.plan());
+    assert!(cluster.plan().message.contains("new volume of files-1"), "{}", cluster.plan());
     cluster.own.state.files.pace = Some(1);
     assert!(cluster.settled().is_of(6));
 }
@@ -156,6 +165,42 @@ fn the_time_of_a_member_that_is_away_does_not_count() {
     assert!(cluster.is_ready(1) && !may_evict(&cluster, 0));
 }
 
+#[test]
+fn more_copies_close_the_budget_and_those_that_uploads_leave_queued_do_not() {
+    let mut cluster = growing((1, 1), (3, 3));
+    let first = uids(&cluster).remove(0);
+    cluster.own.state.files.pace = None;
+    cluster.own.state.report.under_replicated = 1;
+    cluster.rounds(60);
+    assert!((0..3).all(|ordinal| cluster.is_ready(ordinal) && !may_evict(&cluster, ordinal)));
+    assert_eq!(uids(&cluster)[0], first, "the pod with the only copies has restarted");
+    let (.., message) = condition(&cluster.status().conditions, Type::FullyReplicated);
+    assert!(message.contains("wait until all files have 3 copies. Copies to go: 24."), "{message}");
+
+    cluster.wait(30 * 60);
+    cluster.rounds(60);
+    assert!(may_evict(&cluster, 0));
+    assert_eq!(cluster.condition(Type::Degraded).1, "RefillStuck");
+
+    cluster.own.state.files.pace = Some(1);
+    cluster.rounds(2);
+    assert!(!may_evict(&cluster, 0));
+    cluster.rounds(FILES);
+    assert!(may_evict(&cluster, 0));
+    assert_eq!((cluster.status().copies, cluster.status().refill), (Some(3), None));
+}
+
+#[test]
+fn a_growth_is_found_without_its_record() {
+    let mut cluster = growing((1, 1), (3, 3));
+    cluster.own.state.files.pace = None;
+    let status = cluster.resource.status.as_mut().unwrap();
+    (status.copies, status.refill) = (None, None);
+
+    cluster.rounds(60);
+    assert!(cluster.is_ready(2) && !may_evict(&cluster, 0));
+}
+
 /// Nodes with local disks are renewed. Operators are killed between any two actions.
 #[test]
 fn pods_that_are_evicted_as_soon_as_the_budget_allows_never_take_the_last_copy() {
@@ -163,7 +208,11 @@ fn pods_that_are_evicted_as_soon_as_the_budget_allows_never_take_the_last_copy()
         let mut next = random(seed);
         let (members, copies) =
             [(3, 3), (3, 2), (4, 2), (5, 3), (7, 2), (7, 3)][usize::try_from(seed % 6).unwrap()];
-        let mut cluster = with_files(members, copies);
+        let mut cluster = match next(4) {
+            0 => growing((1, 1), (members, copies)),
+            1 => growing((3, copies - 1), (members, copies)),
+            _ => with_files(members, copies.into()),
+        };
         let is_released = members != 4 && next(3) == 0;
         let (mut evictions, mut late_until) = (0, 0);
 

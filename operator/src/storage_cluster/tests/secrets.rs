@@ -207,3 +207,11 @@ fn a_galera_cluster_with_tls_is_reached_only_with_its_ca() {
     cluster.settle();
     assert!(read(&cluster, "files-credentials", "mysql-url").starts_with("mysql://"));
 }
+
+#[test]
+fn replace_after_reaches_the_members_while_one_is_down() {
+    let mut cluster = cluster().settled().cut(2);
+    cluster.change(|spec| spec.recovery.replace_after = Some("1 h".to_owned().into()));
+    cluster.rounds(2);
+    assert_eq!(read(&cluster, "files-credentials", "additions.json"), r#"{"replaceAfterSeconds":3600}"#);
+}

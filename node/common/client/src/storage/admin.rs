@@ -5,6 +5,7 @@
 //! | `GET /v1/member` | the leader's report contains a [`StorageReport`] |
 //! | `GET /v1/storage/warnings` | [`Warnings`] |
 //! | `GET /v1/storage/refill` | [`Refill`] |
+//! | `GET /v1/storage/growth` | [`Growth`] |
 //! | `POST /v1/storage/arrange` [`Arrange`] | sets which members hold copies, and their zones |
 
 use std::collections::BTreeMap;
@@ -100,7 +101,21 @@ pub struct Refill {
     pub missing: Option<u64>,
 }
 
+/// Whether the files have got a higher number of copies. The result of a linearizable read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Growth {
+    /// The number of copies that applies, once they are made. Lost files, and the copies that uploads leave queued, are
+    /// not waited for.
+    pub reached_copies: Option<u64>,
+}
+
 impl MemberClient {
+    /// Ask the leader. Older versions answer 404.
+    pub async fn growth(&self) -> Result<Growth, AdminError> {
+        self.ask("/v1/storage/growth").await
+    }
+
     /// The answer is 404 if the member or its leader has an older version.
     pub async fn refill(&self) -> Result<Refill, AdminError> {
         self.ask("/v1/storage/refill").await

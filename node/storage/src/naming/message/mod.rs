@@ -22,7 +22,7 @@ pub const RULES_LEVEL_VERSION: u16 = 7;
 /// The same for "level 3": a member that is away gets no record of a block that it has never confirmed.
 pub(crate) const SPARSE_LEVEL: u32 = 3;
 pub(crate) const SPARSE_LEVEL_VERSION: u16 = 8;
-/// The same for "level 4": further copies for members that are absent. Only a leader with `replace_after` starts it.
+/// The same for "level 4": further copies for members that are absent.
 pub(crate) const ABSENT_LEVEL: u32 = 4;
 pub(crate) const ABSENT_LEVEL_VERSION: u16 = 9;
 

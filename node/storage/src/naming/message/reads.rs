@@ -6,7 +6,7 @@ use super::{Copy, Failed, File, Layout, Node, Row, RowStatus};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub kind: Option<query::Kind>,
 }
 
@@ -48,6 +48,9 @@ pub mod query {
         /// Counts the files that have too few copies without these members, as bits by ordinal.
         #[prost(message, tag = "13")]
         ShortWithout(u64),
+        /// The number of copies that the layout wants. `NotFound` until they are made.
+        #[prost(message, tag = "14")]
+        ReachedCopies(()),
     }
 }
 
@@ -151,7 +154,7 @@ pub mod answer {
         Records(Records),
         #[prost(message, tag = "11")]
         Objects(Objects),
-        /// Response to `Refill` and `ShortWithout`.
+        /// Response to `Refill`, `ShortWithout` and `ReachedCopies`.
         #[prost(message, tag = "12")]
         Count(u64),
     }
