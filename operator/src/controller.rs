@@ -12,11 +12,11 @@ use kube::{
     runtime::{
         WatchStreamExt,
         controller::{self, Action, ReconcileRequest},
-        reflector::{self, ObjectRef},
+        reflector::{self, ObjectRef, Store},
         watcher::{Event, watcher},
     },
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -31,6 +31,7 @@ use crate::{
         cache::Coverage,
         watch::{Touched, watching},
     },
+    metrics::Metrics,
     reconcile::{self, Kind},
 };
 
@@ -41,6 +42,8 @@ const DEADLINE: Duration = Duration::from_secs(90);
 /// Changes within this time cause one reconciliation. It is short, because edits of children by others must be reverted
 /// soon.
 const DEBOUNCE: Duration = Duration::from_millis(200);
+/// The metrics of a deleted resource remain for at most this long.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Watched<K> = PartialObjectMeta<<K as Kind>::Resource>;
 
@@ -54,6 +57,7 @@ pub async fn run<K: Kind>(with: Controller) {
     };
     let (store, writer) = reflector::store::<Watched<K>>();
     let metrics = Arc::clone(&ctx.metrics);
+    let pruning = prune_metrics::<K>(Arc::clone(&metrics), store.clone());
     let worker = Arc::new(Worker {
         ctx,
         backoff: Backoff::default(),
@@ -108,9 +112,23 @@ pub async fn run<K: Kind>(with: Controller) {
         requests,
         config,
     )
+    // It never ends, and runs as long as the queue.
+    .take_until(pruning)
     // These errors come from the queue (logged above) or from deleted objects.
     .for_each(|_| std::future::ready(()))
     .await;
+}
+
+/// Deleted resources are not reconciled. Their events would not be enough either: an interrupted watch misses some, and a
+/// reconciliation that still runs exports the series again.
+async fn prune_metrics<K: Kind>(metrics: Arc<Metrics>, store: Store<Watched<K>>) -> Infallible {
+    loop {
+        sleep(PRUNE_INTERVAL).await;
+        metrics.retain(K::LABEL, |namespace, name| {
+            let object = store.get(&ObjectRef::new(name).within(namespace));
+            object.is_some_and(|object| object.metadata.deletion_timestamp.is_none())
+        });
+    }
 }
 
 fn key(object: &impl ResourceExt) -> String {
@@ -175,4 +193,44 @@ fn random() -> f64 {
     let (_, low) = Uuid::new_v4().as_u64_pair();
     // 32 bits fit into an f64 exactly. The upper bits of this half contain the UUID's variant.
     f64::from(u32::try_from(low & u64::from(u32::MAX)).unwrap_or(0)) / f64::from(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::sync_cluster::SyncClusters;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_series_of_deleted_resources_go() {
+        let (store, mut writer) = reflector::store::<Watched<SyncClusters>>();
+        for (name, deleted_at) in [("kept", None), ("terminating", Some("2026-01-01T00:00:00Z"))] {
+            let object =
+                json!({"metadata": {"namespace": "shop", "name": name, "deletionTimestamp": deleted_at}});
+            writer.apply_watcher_event(&Event::Apply(serde_json::from_value(object).unwrap()));
+        }
+
+        let metrics = Arc::<Metrics>::default();
+        let resources = [
+            (SyncClusters::LABEL, "shop", "kept", true),
+            (SyncClusters::LABEL, "shop", "terminating", false),
+            (SyncClusters::LABEL, "shop", "deleted", false),
+            (SyncClusters::LABEL, "other", "kept", false),
+            ("another", "shop", "deleted", true),
+        ];
+        for (kind, namespace, name, _) in resources {
+            metrics.set_conditions(kind, namespace, name, &json!([{"type": "Ready"}]));
+            metrics.set_backed_up(kind, namespace, name, Some((false, 0)));
+        }
+
+        let pruning = prune_metrics::<SyncClusters>(Arc::clone(&metrics), store);
+        timeout(Duration::from_secs(30), pruning).await.unwrap_err();
+
+        let text = metrics.text().unwrap();
+        for (kind, namespace, name, stays) in resources {
+            let labels = format!(r#"kind="{kind}",resource_namespace="{namespace}",resource="{name}""#);
+            assert_eq!(text.contains(&labels), stays, "{labels}: {text}");
+        }
+    }
 }

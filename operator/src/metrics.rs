@@ -1,6 +1,11 @@
 //! The operator's metrics in Prometheus' text format.
 
-use std::{collections::HashMap, sync::Mutex, sync::PoisonError, time::Duration};
+mod resources;
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use prometheus_client::{
@@ -10,14 +15,11 @@ use prometheus_client::{
 };
 use serde_json::Value;
 
-use crate::progress::{Records, Steps};
+use self::resources::Resources;
+use crate::progress::Steps;
 
 /// Names and values of labels.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
-/// Prometheus sets `namespace` to that of the operator.
-type ResourceLabels = [(&'static str, String); 3];
-type OfResource = Family<ResourceLabels, Gauge>;
-type ConditionLabels = Vec<(&'static str, String)>;
 
 pub struct Metrics {
     registry: Mutex<Registry>,
@@ -25,14 +27,7 @@ pub struct Metrics {
     reconciliations: Family<Labels<2>, Counter>,
     actions: Family<Labels<2>, Counter>,
     watch_errors: Counter,
-    backed_up: OfResource,
-    last_backup: OfResource,
-    conditions: Family<ConditionLabels, Gauge>,
-    /// The series in `conditions`, by the kind, namespace and name of their resource.
-    exported: Mutex<HashMap<[String; 3], Vec<ConditionLabels>>>,
-    progress: Family<ResourceLabels, Counter>,
-    /// Only of resources that are not Ready.
-    records: Mutex<HashMap<ResourceLabels, Records>>,
+    resources: Mutex<Resources>,
     leader: Gauge,
     resident: Gauge,
 }
@@ -47,12 +42,7 @@ impl Default for Metrics {
             reconciliations: Family::default(),
             actions: Family::default(),
             watch_errors: Counter::default(),
-            backed_up: Family::default(),
-            last_backup: Family::default(),
-            conditions: Family::default(),
-            exported: Mutex::default(),
-            progress: Family::default(),
-            records: Mutex::default(),
+            resources: Mutex::default(),
             leader: Gauge::default(),
             resident: Gauge::default(),
         };
@@ -64,17 +54,6 @@ impl Default for Metrics {
         let help = "Changes made: record, apply, delete, call, status";
         registry.register("quartet_actions", help, metrics.actions.clone());
         registry.register("quartet_watch_errors", "Interrupted watches", metrics.watch_errors.clone());
-        registry.register(
-            "quartet_backed_up",
-            "1 if the condition BackedUp is True",
-            metrics.backed_up.clone(),
-        );
-        let help = "Start of the last complete backup, or 0";
-        registry.register("quartet_last_backup_timestamp_seconds", help, metrics.last_backup.clone());
-        let help = "1 for the current status and reason of each condition";
-        registry.register("quartet_condition", help, metrics.conditions.clone());
-        let help = "Reconciliations in which a resource that is not Ready has advanced";
-        registry.register("quartet_progress", help, metrics.progress.clone());
         registry.register("quartet_leader", "1 on the active replica", metrics.leader.clone());
         registry.register("process_resident_memory_bytes", "Resident memory", metrics.resident.clone());
         metrics.registry = Mutex::new(registry);
@@ -94,64 +73,31 @@ impl Metrics {
 
     /// `state`: the condition BackedUp, and the time of the last backup. None for a resource without backups.
     pub fn set_backed_up(&self, kind: &str, namespace: &str, name: &str, state: Option<(bool, i64)>) {
-        let labels = resource_labels([kind, namespace, name]);
-        if let Some((holds, last)) = state {
-            self.backed_up.get_or_create(&labels).set(holds.into());
-            self.last_backup.get_or_create(&labels).set(last);
-        } else {
-            self.backed_up.remove(&labels);
-            self.last_backup.remove(&labels);
-        }
+        self.resources().entry([kind, namespace, name].map(str::to_owned)).or_default().backed_up = state;
     }
 
-    /// `conditions`: the list in the status. Null for a resource that was deleted.
+    /// `conditions`: the list in the status.
     pub(crate) fn set_conditions(&self, kind: &str, namespace: &str, name: &str, conditions: &Value) {
-        let labels = |condition: &Value| -> ConditionLabels {
-            // Others can add conditions, and the encoder escapes nothing.
-            let word =
-                |field: &str| condition[field].as_str().unwrap_or_default().replace(['"', '\\', '\n'], "");
-            vec![
-                ("kind", kind.to_owned()),
-                ("resource_namespace", namespace.to_owned()),
-                ("resource", name.to_owned()),
-                ("condition", word("type")),
-                ("status", word("status")),
-                ("reason", word("reason")),
-            ]
-        };
-        let current: Vec<_> = conditions.as_array().into_iter().flatten().map(labels).collect();
-        let resource = [kind, namespace, name].map(str::to_owned);
-        let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
-        for labels in &current {
-            self.conditions.get_or_create(labels).set(1);
-        }
-        for old in exported.remove(&resource).iter().flatten().filter(|old| !current.contains(old)) {
-            self.conditions.remove(old);
-        }
-        if !current.is_empty() {
-            exported.insert(resource, current);
-        }
+        self.resources()
+            .entry([kind, namespace, name].map(str::to_owned))
+            .or_default()
+            .set_conditions(conditions);
     }
 
     /// `resource`: its kind, namespace and name. `steps`: None while it is Ready.
-    pub(crate) fn set_progress(&self, resource: [&str; 3], steps: Option<&Steps>, now: Timestamp) {
-        let labels = resource_labels(resource);
-        let counter = self.progress.get_or_create(&labels).clone();
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
-
-        let Some(steps) = steps else {
-            records.remove(&labels);
-            return;
-        };
-        if records.entry(labels).or_default().update(steps, now) {
-            counter.inc();
-        }
+    pub(crate) fn set_status(
+        &self,
+        resource: [&str; 3],
+        status: &Value,
+        steps: Option<&Steps>,
+        now: Timestamp,
+    ) {
+        self.resources().entry(resource.map(str::to_owned)).or_default().set_status(status, steps, now);
     }
 
-    pub(crate) fn remove_progress(&self, resource: [&str; 3]) {
-        let labels = resource_labels(resource);
-        self.progress.remove(&labels);
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).remove(&labels);
+    /// Removes all series of the kind's other resources. `exists` gets a namespace and a name.
+    pub(crate) fn retain(&self, kind: &str, exists: impl Fn(&str, &str) -> bool) {
+        self.resources().retain(|[other, namespace, name], _| other != kind || exists(namespace, name));
     }
 
     pub fn watch_failed(&self) {
@@ -167,14 +113,15 @@ impl Metrics {
             self.resident.set(bytes);
         }
         let mut text = String::new();
+        let of_resources = resources::registry(&self.resources());
+        text::encode_registry(&mut text, &of_resources)?;
         text::encode(&mut text, &self.registry.lock().unwrap_or_else(PoisonError::into_inner))?;
         Ok(text)
     }
-}
 
-fn resource_labels([kind, namespace, name]: [&str; 3]) -> ResourceLabels {
-    [("kind", kind), ("resource_namespace", namespace), ("resource", name)]
-        .map(|(label, value)| (label, value.to_owned()))
+    fn resources(&self) -> MutexGuard<'_, Resources> {
+        self.resources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 fn resident_bytes() -> Option<i64> {
@@ -195,11 +142,29 @@ mod tests {
             let conditions = serde_json::json!([{"type": "Ready", "status": status, "reason": "Why"}]);
             metrics.set_conditions("toy", "shop", name, &conditions);
         }
-        metrics.set_conditions("toy", "shop", "gone", &Value::Null);
+        metrics.retain("toy", |_, name| name == "kept");
         let text = metrics.text().unwrap();
         let series: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("quartet_condition")).collect();
         let labels = r#"kind="toy",resource_namespace="shop",resource="kept",condition="Ready",status="False",reason="Why""#;
         assert_eq!(series, [format!("{{{labels}}} 1")]);
+    }
+
+    #[test]
+    fn the_running_backup_is_the_sum_of_its_pods() {
+        let metrics = Metrics::default();
+        let tasks = [("Backup", 1), ("Copy", 20), ("Backup", 300)];
+        let tasks = tasks.map(|(task, bytes)| serde_json::json!({"task": task, "bytes": bytes}));
+        metrics.set_backed_up("toy", "shop", "demo", Some((false, 0)));
+        metrics.set_status(
+            ["toy", "shop", "demo"],
+            &serde_json::json!({"progress": tasks}),
+            None,
+            Timestamp::UNIX_EPOCH,
+        );
+
+        let line =
+            r#"quartet_running_backup_bytes{kind="toy",resource_namespace="shop",resource="demo"} 301"#;
+        assert!(metrics.text().unwrap().contains(line));
     }
 
     #[test]
@@ -209,7 +174,6 @@ mod tests {
         metrics.count_action("toy", "apply");
         metrics.set_backed_up("toy", "shop", "demo", Some((true, 0)));
         metrics.set_conditions("toy", "shop", "demo", &serde_json::json!([{}]));
-        metrics.set_progress(["toy", "shop", "demo"], None, Timestamp::UNIX_EPOCH);
 
         assert_eq!(
             quartet_test_support::metrics::differences(&["Operator"], &metrics.text().unwrap()),

@@ -53,16 +53,31 @@ struct Record {
     setbacks: u32,
 }
 
-/// Exports the progress of a resource with these new conditions.
+/// An entry of `status.progress`.
+pub(crate) struct RunningTask {
+    name: String,
+    pub(crate) is_backup: bool,
+    pub(crate) bytes: u64,
+}
+
+pub(crate) fn tasks(status: &Value) -> impl Iterator<Item = RunningTask> {
+    status["progress"].as_array().into_iter().flatten().map(|entry| RunningTask {
+        name: format!("{} of {}", entry["task"], entry["pod"]),
+        is_backup: entry["task"] == "Backup",
+        bytes: entry["bytes"].as_u64().unwrap_or(0),
+    })
+}
+
+/// Exports the new status of a resource, and its progress.
 pub(crate) fn publish<K: Kind>(
     metrics: &Metrics,
     obj: &K::Resource,
     seen: &K::Observed,
-    conditions: &Value,
+    status: &Value,
     now: Timestamp,
 ) {
     let field = |r#type: Type, name: &str| {
-        let mut all = conditions.as_array().into_iter().flatten();
+        let mut all = status["conditions"].as_array().into_iter().flatten();
         all.find(|condition| condition["type"] == r#type.as_str())
             .and_then(|condition| condition[name].as_str())
     };
@@ -75,13 +90,17 @@ pub(crate) fn publish<K: Kind>(
         for members in members_of::<K>(obj, seen) {
             steps.add_pods(members);
         }
+        // A backup must not hide a member that is down.
+        for task in tasks(status).filter(|task| !task.is_backup) {
+            steps.add_done(task.name, task.bytes);
+        }
         K::progress(obj, seen, &mut steps);
         steps
     });
 
     let metadata = kube::Resource::meta(obj);
     let [namespace, name] = [&metadata.namespace, &metadata.name].map(|it| it.as_deref().unwrap_or_default());
-    metrics.set_progress([K::LABEL, namespace, name], steps.as_ref(), now);
+    metrics.set_status([K::LABEL, namespace, name], status, steps.as_ref(), now);
 }
 
 impl Steps {

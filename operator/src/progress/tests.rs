@@ -8,13 +8,17 @@ use quartet_client::{
 };
 use quartet_crds::{
     common::{Import, UriRef},
-    conditions::Reason,
+    conditions::{Reason, Type},
 };
 
 use crate::{
     children::secrets::text,
-    fixture::alerts::{Case, MINUTES, NONE, NOT_READY, Stories, Story, set_unready},
+    fixture::{
+        Cluster, Model,
+        alerts::{Case, MINUTES, NONE, NOT_READY, Stories, Story, set_unready},
+    },
     galera_cluster::{self, GaleraClusters, LiveCluster},
+    metrics::Metrics,
     storage_cluster::{self, StorageClusters},
 };
 
@@ -119,4 +123,51 @@ fn alerts_of_a_storagecluster() {
         });
     }
     stories.check::<StorageClusters>();
+}
+
+#[test]
+fn a_start_is_told_from_an_outage() {
+    check_starts(galera_cluster::fixture::cluster());
+    check_starts(storage_cluster::tests::cluster());
+}
+
+fn check_starts<M: Model>(mut cluster: Cluster<M>) {
+    let metrics = Metrics::default();
+    let is_starting = |cluster: &Cluster<M>| {
+        let status = serde_json::to_value(cluster.status()).unwrap();
+        super::publish::<M::Kind>(
+            &metrics,
+            &cluster.resource,
+            &cluster.seen(),
+            &status,
+            cluster.inputs().now,
+        );
+        metrics
+            .text()
+            .unwrap()
+            .lines()
+            .any(|line| line.starts_with("quartet_starting") && line.ends_with(" 1"))
+    };
+
+    for start in ["creation", "end of a hibernation"] {
+        for _ in 0..40 {
+            assert_eq!(is_starting(&cluster), cluster.condition(Type::Available).0 == "False", "{start}");
+            cluster.rounds(1);
+        }
+
+        let pods = std::mem::take(&mut cluster.pods);
+        assert_eq!(cluster.condition(Type::Available).0, "False");
+        assert!(!is_starting(&cluster), "an outage after the {start}");
+        cluster.pods = pods;
+
+        cluster.change(|spec| spec.as_mut().hibernated = true);
+        cluster.settle();
+        assert!(!is_starting(&cluster));
+        cluster.wait(3600);
+        cluster.change(|spec| spec.as_mut().hibernated = false);
+    }
+
+    assert!(is_starting(&cluster));
+    cluster.wait(3600);
+    assert!(!is_starting(&cluster), "a start that is stuck");
 }

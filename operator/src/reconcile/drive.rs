@@ -75,12 +75,7 @@ pub struct Situation<K: Kind> {
 pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> Result<Done, Failure> {
     let mut situation = match Box::pin(decide::decide::<K>(ctx, namespace, name)).await {
         Ok(Some(situation)) => situation,
-        Ok(None) => {
-            ctx.metrics.set_backed_up(K::LABEL, namespace, name, None);
-            ctx.metrics.set_conditions(K::LABEL, namespace, name, &Value::Null);
-            ctx.metrics.remove_progress([K::LABEL, namespace, name]);
-            return Ok(Done::default());
-        }
+        Ok(None) => return Ok(Done::default()),
         Err(failure) => {
             if failure.class == Class::Blocked {
                 // Return the original error even if it cannot be reported.
@@ -270,15 +265,7 @@ async fn report<K: Kind>(
     class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
     let quorums = K::quorums(&situation.obj, &situation.seen);
     Box::pin(spread::report(ctx, &quorums, &mut next, situation.inputs.now)).await;
-    let Parent { namespace, name, .. } = &situation.parent;
-    ctx.metrics.set_conditions(K::LABEL, namespace, name, &next["conditions"]);
-    progress::publish::<K>(
-        &ctx.metrics,
-        &situation.obj,
-        &situation.seen,
-        &next["conditions"],
-        situation.inputs.now,
-    );
+    progress::publish::<K>(&ctx.metrics, &situation.obj, &situation.seen, &next, situation.inputs.now);
 
     let written = match status::merge_patch(&before, &next) {
         Some(patch) => write_status(ctx, situation, patch).await,
