@@ -14,6 +14,8 @@ spec:
   resources:
     requests: {cpu: "1", memory: 4Gi}
     limits: {memory: 4Gi}
+  parameters:
+    log_line_prefix: "%m [%p] %q%u@%d " # with the user and the database
   router:
     replicas: 3
     resources:

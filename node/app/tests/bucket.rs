@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use quartet_backup::{Bucket, Chosen, Folder, Restore, Target};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::{self, BACKUP_FILE, CheckedReport, RESTORE_FILE, Start};
+use quartet_client::journal::{LongTask, TaskProgress};
 use quartet_test_support::{Cluster, until};
 use serde_json::json;
 
@@ -112,4 +113,11 @@ pub(crate) fn write(path: &Path, value: &serde_json::Value) {
     let next = path.with_extension("next");
     std::fs::write(&next, value.to_string()).unwrap();
     std::fs::rename(next, path).unwrap();
+}
+
+/// Waits until the member reports this task.
+pub(crate) async fn progress(member: &MemberClient, task: LongTask) -> TaskProgress {
+    let running =
+        async || member.journal().await.ok()?.progress.into_iter().find(|running| running.task == task);
+    until(&format!("the member reports a {task:?}"), running).await
 }

@@ -280,7 +280,7 @@ impl Role for Storage {
             leader::keep_leading(&self),
             s3::keep_expiring(&self),
             mysql::keep_copying(&self),
-            backup::clear_error_at_end(&self),
+            backup::report_restore(&self),
         );
     }
 }

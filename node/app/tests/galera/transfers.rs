@@ -10,6 +10,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quartet_client::galera::{Bootstrap, MemberReport, MemberState};
+use quartet_client::journal::{JournalReport, LongTask};
 use quartet_client::manager::ManagerClient;
 use quartet_security::Mode;
 use quartet_test_support::{Link, Signal, Speed, signal, until, until_true, within};
@@ -88,6 +89,41 @@ async fn a_member_that_left_during_the_copy_of_another_one_joins_again() {
     galera.start(1 - donor);
     galera.recover().await;
     transfers::audit(&galera, writer).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_and_a_copy_that_replaces_data_are_reported() {
+    let (mut galera, writer) = Galera::found().await;
+    let admin = galera.cluster.admin(1);
+    galera.start(1);
+    galera.reach_synced(&[0, 1]).await;
+    assert_eq!(admin.journal().await.unwrap(), JournalReport::default(), "it had no data");
+
+    signal(galera.cluster.find(1, "--wsrep-cluster-address").unwrap(), Signal::KILL);
+    let failure = until("the crash is reported", async || admin.journal().await.ok()?.last_failure).await;
+    assert!(failure.message.starts_with("MariaDB exited (signal: 9") && !failure.recovered, "{failure:?}");
+    galera.reach_synced(&[0, 1]).await;
+    until("it has recovered", async || admin.journal().await.ok()?.last_failure.filter(|it| it.recovered))
+        .await;
+    assert_eq!(admin.journal().await.unwrap().last_full_copy, None);
+
+    // The donor loses its cache of the transactions that the member misses.
+    galera.kill(1);
+    galera.cluster.reaches(0, MemberState::NonPrimary).await;
+    galera.reach_synced(&[0]).await;
+    writer.goes_on().await;
+    galera.kill(0);
+    fs::remove_file(galera.cluster.data(0).join("galera.cache")).unwrap();
+    galera.start(0);
+    galera.reach_synced(&[0]).await;
+
+    galera.begin_copy().await;
+    let copy = until("the copy is reported", async || admin.journal().await.ok()?.last_full_copy).await;
+    assert!(copy.cause.contains("gcache"), "{copy:?}");
+    let progress = until("it has a size", async || {
+        admin.journal().await.ok()?.progress.pop().filter(|it| it.bytes.is_some())
+    });
+    assert_eq!(progress.await.task, LongTask::Copy);
 }
 
 #[cfg(feature = "long")]

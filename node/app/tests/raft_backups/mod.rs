@@ -8,6 +8,7 @@ mod sync;
 
 use quartet_backup::{Bucket, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
+use quartet_client::journal::LongTask;
 use quartet_test_support::{Cluster, Founder, loopback, random, until};
 use serde_json::json;
 
@@ -63,6 +64,7 @@ impl Remote {
         self.proxy.hold_after(bytes);
         start_backup(&old.admin(2), &self.target("old")).await;
         self.proxy.holds().await;
+        assert!(crate::bucket::progress(&old.admin(2), LongTask::Backup).await.bytes > Some(0));
         old.start_member(2);
         self.proxy.release();
         old.all_ready().await;

@@ -7,6 +7,7 @@ use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpClient;
 use quartet_backup::{Folder, Restore, Target, catalog};
 use quartet_client::StorageClient;
+use quartet_client::journal::LongTask;
 use quartet_client::storage::FileEntry;
 use quartet_test_support::{Cluster, Founder, random, sized, until};
 use sha2::{Digest, Sha256};
@@ -323,6 +324,7 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
     damaged[random().usize(..2000)] ^= 1;
     pool.put(&piece, damaged).await.unwrap();
     fails(&new, &["report", "is damaged"]).await;
+    assert!(crate::bucket::progress(&new.admin(0), LongTask::Restore).await.bytes > Some(0));
     set_restore(new.folder(), &Restore { s3: with_wrong_key(&chosen.s3), ..chosen.clone() });
     fails(&new, &["SignatureDoesNotMatch"]).await;
     pool.put(&piece, content(5)).await.unwrap();
@@ -331,6 +333,10 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
     until("the block is fetched", async || first.recover("node-1").await.ok().filter(|it| it.failed == 0))
         .await;
     new.all_ready().await;
+    until("its end is reported", async || {
+        new.admin(0).journal().await.ok().filter(|it| it.progress.is_empty())
+    })
+    .await;
     assert_eq!(read_all(&new).await, [("report".to_owned(), 5), ("other".to_owned(), 6)].into());
 }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use quartet_client::admin::AdminClient;
 use quartet_client::database::{Drain, InstanceClient, InstanceReport};
+use quartet_client::journal::{JournalReport, LongTask, TaskProgress};
 use quartet_security::{Mode, State};
 use quartet_test_support::certificates::Certificates;
-use quartet_test_support::{Process, Signal, free_ports, loopback, node, signal};
+use quartet_test_support::{Process, Signal, free_ports, loopback, node, signal, until};
 use tokio_postgres::Client;
 
 use super::cluster::{connect, connect_as};
@@ -101,6 +102,20 @@ impl Instance {
     pub(crate) async fn contents(&self) -> Option<quartet_client::moves::Contents> {
         let client = AdminClient::new(Duration::from_secs(5)).unwrap();
         client.member(loopback(self.admin), "token").contents().await.ok()
+    }
+
+    pub(crate) async fn journal(&self) -> JournalReport {
+        let member = AdminClient::new(Duration::from_secs(5)).unwrap().member(loopback(self.admin), "token");
+        until("the manager answers", async || member.journal().await.ok()).await
+    }
+
+    /// Waits until it reports this task alone, with at least so many bytes.
+    pub(crate) async fn progress(&self, task: LongTask, bytes: u64) -> TaskProgress {
+        until(&format!("it reports a {task:?}"), async || {
+            let [only] = <[TaskProgress; 1]>::try_from(self.journal().await.progress).ok()?;
+            (only.task == task && only.bytes >= Some(bytes)).then_some(only)
+        })
+        .await
     }
 
     /// The value of the metric with this name and these labels.

@@ -9,6 +9,7 @@ mod commits;
 mod elections;
 mod faults;
 mod instance;
+mod journal;
 mod moves;
 mod operation;
 mod overload;
@@ -16,6 +17,7 @@ mod overload;
 mod parameters;
 mod pauses;
 mod rebuild;
+mod rewinds;
 mod rights;
 mod router;
 mod sequences;
@@ -32,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Layout};
 use quartet_client::database::Mode;
+use quartet_client::journal::JournalReport;
 use quartet_test_support::Signal;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,6 +57,7 @@ async fn a_killed_primary_is_replaced_without_losing_rows() {
 
     cluster.shards[0][old].start();
     cluster.streaming().await;
+    assert_eq!(cluster.shards[0][old].journal().await.last_full_copy, None);
     writer.goes_on().await;
     // The first instance becomes the primary again, and must have all acknowledged rows.
     let (other, stopped_at) = (cluster.primary(0).await, Instant::now());
@@ -88,6 +92,7 @@ async fn a_paused_manager_loses_its_lease() {
     cluster.shards[0][old].process.signal(Signal::CONT);
     // It kills its PostgreSQL, discards writes that only it has, and follows the new primary.
     cluster.streaming().await;
+    assert_eq!(cluster.shards[0][old].journal().await, JournalReport::default(), "no crash, and no copy");
     writer.goes_on().await;
     // An instance with an empty volume copies the primary.
     cluster.wipe(0, old).await;

@@ -295,6 +295,6 @@ async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
     small.cluster.shards[0][old].start();
     small.cluster.streaming().await;
     assert_eq!(small.cluster.rows(0, old).await, [1].into());
-    let log = small.cluster.shards[0][old].process.output();
-    assert!(log.contains("has removed WAL"), "{log}");
+    let copy = small.cluster.shards[0][old].journal().await.last_full_copy.unwrap();
+    assert!(copy.cause.contains("has removed WAL"), "{copy:?}");
 }

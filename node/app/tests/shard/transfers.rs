@@ -87,6 +87,10 @@ impl Subject for Shard {
 
     async fn recover(&self) {
         self.cluster.streaming().await;
+        for instance in &self.cluster.shards[0] {
+            until("no copy is reported", async || instance.journal().await.progress.is_empty().then_some(()))
+                .await;
+        }
     }
 
     async fn written(&self, member: usize) -> BTreeSet<u64> {

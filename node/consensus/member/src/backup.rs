@@ -8,7 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use quartet_backup::{Backups, Chosen, Error, Manifest, Reader, Restore, Source, Writer};
+use quartet_backup::{Backups, Chosen, Error, Journal, Manifest, Reader, Restore, Source, Writer};
+use quartet_client::journal::LongTask;
 use quartet_replica::blobs::Content;
 use quartet_replica::engine::{MemberCommand, SavedGroup};
 use quartet_replica::{GroupId, Pieces};
@@ -99,11 +100,11 @@ impl Snapshots {
         tokio::select! {
             biased;
             () = joined => backups.set_restore_error(None),
-            () = backups.restoring(|backup, chosen| self.load(backup, chosen)) => {}
+            () = backups.restoring(|backup, chosen| self.load(backup, chosen, backups.journal())) => {}
         }
     }
 
-    async fn load(&self, backup: Reader, chosen: Chosen) -> Result<(), Error> {
+    async fn load(&self, backup: Reader, chosen: Chosen, journal: &Journal) -> Result<(), Error> {
         self.check(backup.manifest()).await?;
         // Not `chosen.at`, because members without an operator may use the same settings for several restores.
         let now = jiff::Timestamp::now();
@@ -114,6 +115,11 @@ impl Snapshots {
             )));
         }
         let time_us = now.as_microsecond().try_into().unwrap_or(0);
+
+        let packs = (0..self.groups).map(|group| backup.manifest().part_bytes(&packs_part(GroupId(group))));
+        let total_bytes = self.bytes(backup.manifest()) + packs.sum::<u64>();
+        let task = journal.begin(LongTask::Restore, Some(total_bytes));
+        let backup = backup.counting(&task);
         for group in (0..self.groups).map(GroupId) {
             let failed = |why: String| Error::new(format!("cannot restore {} {}: {why}", self.word, group.0));
             if backup.manifest().part_bytes(&packs_part(group)) > 0 {

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use quartet_backup::{Chosen, Error, Reader};
 use quartet_client::galera::{Position, Settings};
+use quartet_client::journal::LongTask;
 use tokio::process::Command;
 use uuid::Uuid;
 
@@ -42,12 +43,17 @@ pub(crate) async fn restore(
         on_volume(volume, |volume| volume.note_restored(Restored::Partly).and_then(|()| volume.clear()))
             .await?;
         check_room(volume, options, uncompressed_bytes.unwrap_or(backup.manifest().part_bytes(PART)))?;
-        download(children, &backup, uncompressed_bytes.is_some(), volume.data()).await?;
+
+        let journal = options.backups.journal();
+        let stored_bytes = backup.manifest().part_bytes(PART) + backup.manifest().part_bytes(COMPRESSED_PART);
+        let mut task = journal.begin(LongTask::Restore, Some(stored_bytes));
+        download(children, &backup.counting(&task), uncompressed_bytes.is_some(), volume.data()).await?;
         prepare(children, volume.data()).await?;
         if let Some(until) = chosen.point {
             let unknown = || Error::new(format!("{until} is no restore point of this backup"));
             let (first, until) = point.zip(until.parse().ok()).ok_or_else(unknown)?;
-            let store = Store::new(backup.cluster(), &version);
+            task = journal.begin(LongTask::Replay, None);
+            let store = Store::new(&backup.cluster().counting(&task), &version);
             Replay { volume, children, run: &options.run_dir }
                 .run(&backup, &store, first, until, &mut reserved)
                 .await?;

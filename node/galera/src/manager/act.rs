@@ -111,6 +111,7 @@ impl Manager {
 
     fn start(&mut self, mut start: Start, only_named_donors: bool) {
         tracing::info!(?start, "starting the server");
+        self.record_start(&start);
         (self.unused_permission, self.donor_asked) = (None, None);
         self.state = State::Starting { founding: start == Start::Found };
         let (volume, children, options) =

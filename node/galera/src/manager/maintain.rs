@@ -31,6 +31,7 @@ impl Manager {
         self.check_tables(now);
         self.guard_space(now);
         self.watch_progress(now);
+        self.update_journal(now);
         let Some(running) = self.state.running_mut() else { return };
         running.update(now);
         if running.is_expelled()
@@ -48,6 +49,7 @@ impl Manager {
         }
         if running.hangs(now) {
             tracing::error!("the server hangs, killing it");
+            self.record_failure("MariaDB did not respond, and was killed");
             self.last_error =
                 Some(format!("the server did not respond for {} s and was killed", HUNG_AFTER.as_secs()));
             self.kill_server(now);

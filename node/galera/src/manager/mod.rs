@@ -9,6 +9,7 @@ mod evictions;
 mod fixture;
 mod flow_control;
 mod grant;
+mod journal;
 mod last_component;
 mod maintain;
 mod message;
@@ -159,6 +160,7 @@ pub struct Manager {
     donor_asked: Option<Instant>,
     draining: Draining,
     progress: progress::Progress,
+    recording: journal::Recording,
     rounds: Rounds,
     resync: resync::Resync,
     rolling_restart: RollingRestart,
@@ -226,6 +228,7 @@ impl Manager {
             donor_asked: None,
             draining: Draining::default(),
             progress: progress::Progress::default(),
+            recording: journal::Recording::new(),
             rounds: Rounds::default(),
             resync: resync::Resync::new(watch::Sender::default().subscribe()),
             rolling_restart: RollingRestart::default(),

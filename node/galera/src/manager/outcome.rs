@@ -100,6 +100,10 @@ impl Manager {
             _ if !ended.crashed || running.is_expelled() => Mark::Inconsistent,
             _ => Mark::InterruptedDdl,
         };
+        if running.stop_requested.is_none() {
+            let when = if running.was_primary { "" } else { " during its start" };
+            self.record_failure(&format!("MariaDB exited{when} ({})", ended.how));
+        }
         if !expected {
             let errors = ended.errors.as_deref().unwrap_or("no error in its log");
             self.last_error = Some(match ended.catch_up {
@@ -155,6 +159,7 @@ impl Manager {
     /// A step failed: examine the volume again after a delay.
     fn failed(&mut self, why: String) {
         tracing::error!(why, "a step failed, retrying");
+        self.record_failed_step();
         self.last_error = Some(why);
         self.failures = self.failures.saturating_add(1);
         self.new_run();

@@ -42,7 +42,7 @@ impl Manager {
             return;
         }
         let is_synced = |report: PeerReport| report.state == MemberState::Synced;
-        if self.resync.receiving_run == Some(self.run) {
+        if self.receives_resync() {
             self.finish_resync();
         } else if turn == Some(0)
             && source.is_some_and(|source| source.serves)
@@ -73,6 +73,10 @@ impl Manager {
             (join.from, self.resync.receiving_run) = (None, Some(self.run));
         }
         (Action::Start(Start::Join(join)), true)
+    }
+
+    pub(super) fn receives_resync(&self) -> bool {
+        self.resync.receiving_run == Some(self.run)
     }
 
     pub(super) fn resync_finished(&mut self, result: Result<Identity, String>) {

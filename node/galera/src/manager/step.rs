@@ -1,6 +1,5 @@
 //! Steps that run in the background, such as an examination or a start.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use quartet_client::galera::{Position, ROTATED_PORTS};
@@ -345,29 +344,11 @@ fn unwritten(volume: &Volume) -> impl Fn(std::io::Error) -> VolumeError {
     |source| VolumeError::Write { path: volume.data().to_owned(), source }
 }
 
-const FILES_MAX: usize = 100_000;
-
 /// Received bytes of a transfer. mariabackup uses its own folder, rsync writes files to their final place.
 pub(super) fn transferred(volume: &Volume) -> u64 {
     let folder = volume.data().join(TRANSFER_FOLDER);
     let folder = if folder.exists() { folder } else { volume.data().to_owned() };
-    let mut left = FILES_MAX;
-    size(&folder, &mut left)
-}
-
-fn size(folder: &Path, left: &mut usize) -> u64 {
-    let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
-    let mut sum = 0;
-    for entry in entries.flatten() {
-        if *left == 0 {
-            break;
-        }
-        *left -= 1;
-        // Does not follow symlinks.
-        let Ok(kind) = entry.metadata() else { continue };
-        sum += if kind.is_dir() { size(&entry.path(), left) } else { kind.len() };
-    }
-    sum
+    quartet_supervise::state::folder_bytes(&folder)
 }
 
 #[cfg(test)]

@@ -17,6 +17,8 @@ pub const PASSWORD_FILE: &str = "pgpass";
 /// Copies of the mounted files: PostgreSQL refuses a key that other users can read.
 pub const CERTIFICATE_FILE: &str = "member.pem";
 pub const CA_FILE: &str = "ca.crt";
+/// The host that a standby dials while it has no primary.
+pub(crate) const NO_PRIMARY: &str = "/nonexistent";
 
 /// `pg_hba.conf`: the manager connects without a password over the Unix socket, which only PostgreSQL's own user and
 /// root can open. Connections over the network need a password, and with TLS also the certificate of a member.
@@ -150,7 +152,7 @@ impl Config<'_> {
     fn connection(&self) -> String {
         // Without a primary, a standby gets a host that does not exist. It then replays all its WAL and can report its
         // end.
-        let (host, port) = self.upstream.and_then(address).unwrap_or(("/nonexistent", 1));
+        let (host, port) = self.upstream.and_then(address).unwrap_or((NO_PRIMARY, 1));
         format!("{} application_name={}", connection(host, port, self.run_dir, self.tls), self.own)
     }
 }

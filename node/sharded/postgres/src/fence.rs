@@ -3,6 +3,7 @@
 //! A separate thread checks the time, so that a busy runtime or a blocked manager cannot keep a primary running.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,12 +30,19 @@ struct Shared {
     /// None after the last [`Fence`] was dropped.
     state: Mutex<Option<FenceState>>,
     changed: Condvar,
+    has_killed: AtomicBool,
 }
 
 impl Fence {
     pub(crate) fn new(data: PathBuf) -> std::io::Result<Self> {
         let state = Mutex::new(Some(FenceState::default()));
-        let shared = Arc::new(Shared { data, created: Instant::now(), state, changed: Condvar::new() });
+        let shared = Arc::new(Shared {
+            data,
+            created: Instant::now(),
+            state,
+            has_killed: AtomicBool::new(false),
+            changed: Condvar::new(),
+        });
 
         let watched = Arc::clone(&shared);
         thread::Builder::new().name("lease".into()).spawn(move || watched.watch())?;
@@ -72,6 +80,15 @@ impl Fence {
 
     pub(crate) fn state(&self) -> FenceState {
         self.0.lock().unwrap_or_default()
+    }
+
+    /// Whether it has killed a server since [`Self::forget_kill`].
+    pub(crate) fn has_killed(&self) -> bool {
+        self.0.has_killed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn forget_kill(&self) {
+        self.0.has_killed.store(false, Ordering::SeqCst);
     }
 
     pub(crate) async fn until_leased(&self) {
@@ -136,6 +153,7 @@ impl Shared {
                 tracing::info!("the instance has a lease again, PostgreSQL continues");
             }
             Some(Action::Kill) => {
+                self.has_killed.store(true, Ordering::SeqCst);
                 kill_all(&self.data);
                 tracing::warn!("the instance has no lease, PostgreSQL was killed");
             }

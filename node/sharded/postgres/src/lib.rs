@@ -16,6 +16,7 @@
 //! | `slots` | WAL for instances that are away |
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
+//! | `output` | PostgreSQL's log |
 //! | `schema`, `passwords`, `rights` | databases, users, and what these may do |
 //! | `collations` | indexes after a change of ICU or the C library |
 //! | `service`, `statistics` | HTTP for probes, metrics and the operator; PostgreSQL's own metrics |
@@ -31,6 +32,7 @@ pub mod inputs;
 mod manager;
 mod memory;
 mod moves;
+mod output;
 mod passwords;
 mod prober;
 mod reporter;

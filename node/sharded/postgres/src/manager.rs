@@ -1,8 +1,10 @@
 //! The task that runs an instance. It repeatedly checks the situation and carries out the next step.
 
 mod copy;
+mod failures;
 mod jobs;
 mod parameters;
+mod progress;
 mod restore;
 mod room;
 mod state;
@@ -13,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::database::InstanceReport;
-use quartet_supervise::Children;
+use quartet_supervise::{Children, OomKills};
 use quartet_topology::fence::FenceState;
 use quartet_topology::message::{Assignment, Duty, Id, Role, Upstream};
 use tokio::sync::watch;
@@ -26,7 +28,7 @@ use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
 use crate::rights::Revocations;
 use crate::run::Options;
-use crate::server::{Server, kill_all, waits_for_wal};
+use crate::server::{Server, waits_for_wal};
 use crate::space::Space;
 use crate::sql::{Local, SqlError};
 use crate::tools::{Programs, ToolError};
@@ -50,6 +52,8 @@ pub(crate) enum StepError {
     Start(#[source] std::io::Error),
     #[error("PostgreSQL exited during its start ({0}). Its log says why")]
     Exited(String),
+    #[error("PostgreSQL cannot start: {0:.400}")]
+    StartRefused(String),
     #[error("cannot listen on loopback: {0}")]
     Tunnel(#[source] std::io::Error),
     #[error("the lease has expired")]
@@ -104,6 +108,11 @@ pub(crate) struct Manager {
     /// Whether the running server has accepted connections, and how many before it have not, in a row.
     has_served: bool,
     failed_starts: u32,
+    /// Why the last start failed, until a server serves or the data is repaired.
+    start_error: Option<String>,
+    /// See [`Self::check_crash`].
+    checkpointer: Option<i32>,
+    oom_kills: OomKills,
     space: Space,
     spare: Spare,
     /// The last copy of the primary did not fit beside the old data.
@@ -145,6 +154,9 @@ impl Manager {
             standbys: Vec::new(),
             has_served: false,
             failed_starts: 0,
+            start_error: None,
+            checkpointer: None,
+            oom_kills: OomKills::of_container(),
             space: Space::default(),
             spare: Spare::default(),
             copy_lacked_room: false,
@@ -226,6 +238,7 @@ impl Manager {
             }
             return;
         };
+        self.check_killed_tool(&error);
         let message = error.to_string();
         if self.message.as_ref() != Some(&message) {
             tracing::warn!("{message}");
@@ -240,28 +253,15 @@ impl Manager {
         let _ = tokio::time::timeout(pause.min(RETRY_MAX), reassigned).await;
     }
 
-    fn check_exit(&mut self) -> Result<(), StepError> {
-        let Some(how) = self.server.as_ref().and_then(Server::has_ended) else { return Ok(()) };
-        tracing::warn!(how, "PostgreSQL exited");
-        self.server = None;
-        // Backends of a killed server continue until they notice it.
-        kill_all(&self.parts.volume.pgdata());
-        self.parts.fence.change(FenceState::record_exit);
-        self.update_facts();
-        if self.has_served {
-            return Ok(());
-        }
-        self.failed_starts += 1;
-        Err(StepError::Exited(how))
-    }
-
     /// Records what the server has achieved: its start, a promotion, the connection to its primary.
     fn check_server(&mut self, status: &Status) -> Result<(), VolumeError> {
         let current = status.server.is_some() && status.server == self.current_server();
         let role = if current { status.probe.role } else { Role::Stopped };
         if role != Role::Stopped {
             (self.has_served, self.failed_starts) = (true, 0);
+            self.start_error = None;
         }
+        self.check_crash(status.probe.checkpointer.filter(|_| current));
         if role == Role::Primary {
             self.parts.fence.change(FenceState::end_promotion);
             self.parts.volume.save(|saved| saved.promoting = false)?;

@@ -174,7 +174,10 @@ pub async fn run_with_shared_memory(
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
-        let more = archiver.routes().merge(contents::route(options.data.clone()));
+        let more = archiver
+            .routes()
+            .merge(contents::route(options.data.clone()))
+            .merge(options.backups.journal().route());
         let router = service::admin(state, more, port.token_file.clone());
         port.serve_with(router, move || revision.borrow().clone())
     }));

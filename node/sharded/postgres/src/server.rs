@@ -1,11 +1,11 @@
 //! PostgreSQL's server process.
 
 use std::collections::HashSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use quartet_supervise::Children;
@@ -15,10 +15,12 @@ use tokio::sync::watch;
 
 use crate::fence::Fence;
 use crate::tools::Programs;
-use crate::{config, watchdog};
+use crate::{config, output, wal, watchdog};
 
 /// The manager then gets as much CPU as 28 processes of PostgreSQL.
 const NICENESS: i32 = 15;
+/// How long the exit of a server waits for its last lines. A process that it has left may keep the pipe open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running server. It is killed when this is dropped, or when it hangs.
 #[derive(Debug)]
@@ -27,6 +29,7 @@ pub(crate) struct Server {
     /// PostgreSQL writes this file when it handles signals.
     pid_file: PathBuf,
     ended: watch::Receiver<Option<String>>,
+    start_error: watch::Receiver<Option<String>>,
 }
 
 impl Server {
@@ -53,10 +56,8 @@ impl Server {
             // `kill_all` finds the processes by this directory.
             .current_dir(data)
             .stdin(Stdio::null());
-        if let Some(log) = log {
-            let log = File::options().create(true).append(true).open(log)?;
-            command.stdout(log.try_clone()?).stderr(log);
-        }
+        let (pipe, start_error) = output::forward(log)?;
+        command.stdout(pipe.try_clone()?).stderr(pipe);
         programs.set_user(&mut command);
         let mut child = children.spawn(&mut command)?;
         let process = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
@@ -70,26 +71,46 @@ impl Server {
         }
         let (sender, ended) = watch::channel(None);
         let (children, socket, fence) = (children.clone(), socket.to_owned(), fence.clone());
+        let mut forwarding = start_error.clone();
         tokio::spawn(async move {
+            let mut has_hung = false;
             let kill_if_hung = async {
                 watchdog::until_hung(&socket, &fence).await;
                 tracing::error!("PostgreSQL does not answer new connections, killing it");
+                has_hung = true;
                 if let Some(process) = process {
                     let _ = kill_process(process, Signal::KILL);
                 }
-                std::future::pending().await
+                std::future::pending::<io::Result<ExitStatus>>().await
             };
-            let how = tokio::select! {
+            let status = tokio::select! {
                 never = kill_if_hung => never,
-                status = children.wait(&mut child) => {
-                    status.map_or_else(|error| error.to_string(), |status| status.to_string())
-                }
+                status = children.wait(&mut child) => status,
                 // The server was dropped, which kills the process.
                 () = sender.closed() => return,
             };
-            sender.send_replace(Some(how));
+
+            // A killed server has no last lines, and is started again at once.
+            if status.as_ref().is_ok_and(|status| status.code().is_some()) {
+                let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarding.wait_for(|_| false)).await;
+            }
+            sender.send_replace(Some(match status {
+                _ if has_hung => "killed, because it did not answer new connections".to_owned(),
+                Ok(status) => status.to_string(),
+                Err(error) => error.to_string(),
+            }));
         });
-        Ok(Self { process, pid_file: data.join("postmaster.pid"), ended })
+        Ok(Self { process, pid_file: data.join("postmaster.pid"), ended, start_error })
+    }
+
+    /// PostgreSQL's own words, if it has never accepted a session.
+    pub(crate) fn start_error(&self) -> Option<String> {
+        self.start_error.borrow().clone()
+    }
+
+    /// Unlike [`Self::has_ended`], this has no delay.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.process.is_some_and(|process| is_alive(process.as_raw_pid()))
     }
 
     /// The exit status, if the server has exited.
@@ -170,12 +191,28 @@ pub(crate) fn signal_all(folder: &Path, signal: Signal) {
 
 /// Whether the process that replays WAL is asleep. SQL cannot tell: a standby that lacks WAL may accept no connections.
 pub(crate) fn waits_for_wal(data: &Path) -> bool {
-    processes_in(data).into_iter().flatten().any(|process| {
-        let read =
-            |file| fs::read_to_string(format!("/proc/{}/{file}", process.as_raw_pid())).unwrap_or_default();
-        // The title is `postgres: <cluster_name>: startup recovering <segment>`.
-        read("cmdline").split([' ', '\0']).nth(2) == Some("startup") && read("status").contains("State:\tS")
-    })
+    replaying_process(data).is_some_and(|process| read_proc(process, "status").contains("State:\tS"))
+}
+
+/// The start of the segment that is being replayed or fetched.
+pub(crate) fn replay_position(data: &Path) -> Option<u64> {
+    let title = read_proc(replaying_process(data)?, "cmdline");
+    Some(title.split([' ', '\0']).skip(3).find_map(wal::segment)? * wal::SEGMENT_BYTES)
+}
+
+/// False for a zombie, and without /proc.
+pub(crate) fn is_alive(process: i32) -> bool {
+    !fs::read_link(format!("/proc/{process}/cwd")).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+/// Its title is `postgres: <cluster_name>: startup recovering <segment>`.
+fn replaying_process(data: &Path) -> Option<Pid> {
+    let replays = |process: &Pid| read_proc(*process, "cmdline").split([' ', '\0']).nth(2) == Some("startup");
+    processes_in(data).into_iter().flatten().find(replays)
+}
+
+fn read_proc(process: Pid, file: &str) -> String {
+    fs::read_to_string(format!("/proc/{}/{file}", process.as_raw_pid())).unwrap_or_default()
 }
 
 /// Zombies have no working directory, so they are not included.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quartet_archive::superuser::UNDO_USERS_SETTINGS;
+use quartet_archive::superuser::{LOG_ONLY_DDL, UNDO_USERS_SETTINGS};
 use quartet_client::database::INTERNAL_USER;
 use quartet_security::{Security, resolver};
 use quartet_topology::message::{Id, Role};
@@ -141,8 +141,8 @@ async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     config.user(INTERNAL_USER).dbname(database).options(format!("{OPTIONS} {OWN_OPTIONS}"));
     let session = log_in(config, within, stream).await?;
 
-    let undo = tokio::time::timeout(within, session.batch_execute(UNDO_USERS_SETTINGS));
-    undo.await.map_err(|_| SqlError::Timeout)??;
+    let settings = format!("{UNDO_USERS_SETTINGS}; {LOG_ONLY_DDL}");
+    tokio::time::timeout(within, session.batch_execute(&settings)).await.map_err(|_| SqlError::Timeout)??;
     Ok(session)
 }
 
@@ -197,6 +197,8 @@ pub(crate) struct Probe {
     pub(crate) catching_up: Vec<Id>,
     /// A changed parameter needs a restart.
     pub(crate) pending_restart: bool,
+    /// The ID of the process that makes checkpoints.
+    pub(crate) checkpointer: Option<i32>,
 }
 
 impl Probe {
@@ -215,7 +217,8 @@ const PROBE_SQL: &str = "
            (coalesce(replayed, received) - '0/0'::pg_lsn)::int8, complete,
            (SELECT timeline_id::int8 FROM pg_control_checkpoint()), streaming, flushed, catching_up,
            EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
-           EXISTS (SELECT FROM pg_settings WHERE pending_restart)
+           EXISTS (SELECT FROM pg_settings WHERE pending_restart),
+           (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer')
     FROM (SELECT true AS standby, segment,
                  greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received,
                  pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete
@@ -261,6 +264,7 @@ impl Session {
             catching_up: instances(&row, 8)?.flatten().collect(),
             receiving: row.try_get(9)?,
             pending_restart: row.try_get(10)?,
+            checkpointer: row.try_get(11)?,
         })
     }
 }

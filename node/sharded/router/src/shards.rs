@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use quartet_archive::superuser::UNDO_USERS_SETTINGS;
+use quartet_archive::superuser::{LOG_ONLY_DDL, UNDO_USERS_SETTINGS};
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{SqlError, SqlState};
@@ -161,7 +161,8 @@ impl Shards {
         let credentials = Credentials { user: user.into(), password, options };
 
         let mut instance = Instance::connect(target, &self.topology, &credentials).await?;
-        instance.query(UNDO_USERS_SETTINGS).await?;
+        let quiet = if user == INTERNAL_USER { LOG_ONLY_DDL } else { "" };
+        instance.query(&format!("{UNDO_USERS_SETTINGS}; {quiet}")).await?;
         Ok(instance)
     }
 

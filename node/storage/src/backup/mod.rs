@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 
 use pool::Pool;
 pub(crate) use restore::{
-    clear_error_at_end, has_all_members, is_left_to_another, refusal, refuse_while_restoring,
+    has_all_members, is_left_to_another, refusal, refuse_while_restoring, report_restore,
 };
 
 use crate::names::NamingError;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use quartet_backup::{Error, Folder, Object};
+use quartet_backup::{Error, Folder, Object, RunningTask};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
@@ -78,6 +78,10 @@ impl Piece {
 impl Pool {
     pub(super) fn new(cluster: &Folder, memory: Arc<Semaphore>) -> Self {
         Self { folder: folder(cluster), memory }
+    }
+
+    pub(super) fn counting(self, task: &RunningTask) -> Self {
+        Self { folder: self.folder.counting(task), ..self }
     }
 
     /// The marks of all objects, sorted.

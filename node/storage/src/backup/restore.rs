@@ -1,14 +1,15 @@
 //! A restored cluster starts with all names and no copies. Rebalancing queues the copies as for new members, and the
 //! repair fetches the first of each block from the bucket. The cluster serves clients when the queue is empty.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
-use quartet_backup::{Backups, Error, Restore};
+use quartet_backup::{Backups, Error, Restore, RunningTask};
 use quartet_client::backup::{RESTORE_FILE, parse_name};
+use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
@@ -23,16 +24,18 @@ pub(crate) struct Fetcher {
     pool: Mutex<Option<(Restore, Pool)>>,
     /// The file whose error the operator shows.
     failed: Mutex<Option<Uuid>>,
+    /// Set while the cluster is being restored.
+    task: Mutex<Option<RunningTask>>,
 }
 
 impl Fetcher {
     pub(super) fn new(memory: Arc<Semaphore>) -> Self {
-        Self { memory, pool: Mutex::default(), failed: Mutex::default() }
+        Self { memory, pool: Mutex::default(), failed: Mutex::default(), task: Mutex::default() }
     }
 
     pub(crate) async fn fetch(&self, storage: &Storage, file: &File) -> Result<(), String> {
         let backups = storage.settings.member.backups.clone().unwrap_or_default();
-        let fetched = async { self.pool(&backups)?.fetch(storage, file).await }.await;
+        let fetched = async { self.counted(self.pool(&backups)?).fetch(storage, file).await }.await;
         let fetched = fetched.map_err(|error| error.to_string());
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(why) = &fetched {
@@ -46,6 +49,17 @@ impl Fetcher {
             backups.set_restore_error(None);
         }
         fetched
+    }
+
+    fn counted(&self, pool: Pool) -> Pool {
+        match &*self.task() {
+            Some(task) => pool.counting(task),
+            None => pool,
+        }
+    }
+
+    fn task(&self) -> MutexGuard<'_, Option<RunningTask>> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn pool(&self, backups: &Backups) -> Result<Pool, Error> {
@@ -63,12 +77,16 @@ impl Fetcher {
     }
 }
 
-/// The file that failed may have been deleted, or copied from another member.
-pub(crate) async fn clear_error_at_end(storage: &Storage) {
+/// Tells the operator that a restore runs, and that it has ended.
+pub(crate) async fn report_restore(storage: &Storage) {
     let Some(backups) = &storage.settings.member.backups else { return };
     storage.view.restoring(true).await;
+    *storage.backup.restore.task() = Some(backups.journal().begin(LongTask::Restore, None));
+
     storage.view.restoring(false).await;
+    *storage.backup.restore.task() = None;
     tracing::info!("the restore is complete");
+    // The file that failed may have been deleted, or copied from another member.
     backups.set_restore_error(None);
 }
 

@@ -8,6 +8,7 @@ use quartet_archive::store::{Checked, Store};
 use quartet_archive::{Base, Stanza};
 use quartet_backup::{Error, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
+use quartet_client::journal::LongTask;
 use quartet_test_support::{random, sized, until};
 
 use super::{KIND, begin, objects, version, waiting};
@@ -268,4 +269,32 @@ async fn the_first_backup_names_a_bucket_lock() {
     setup.bucket.rules().bucket_lock = false;
     let name = setup.back_up().await;
     assert_eq!(setup.listed().await, [name]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_a_restore_and_its_replay_report_their_progress() {
+    let setup = Setup::start().await;
+    let set_fault = |text: &str| setup.bucket.rules().always = Some((text.into(), Fault::Unavailable));
+
+    // Only small files are bundled, so the large table is sent.
+    set_fault("/bundle/");
+    let name = start_backup(&setup.admin(), &setup.target).await;
+    setup.cluster.shards[0][0].progress(LongTask::Backup, 1 << 20).await;
+    setup.bucket.rules().always = None;
+    until("the backup ends", async || setup.admin().backups().await.ok()?.ended).await;
+    checked(&setup.admin()).await;
+    assert!(setup.cluster.shards[0][0].journal().await.progress.is_empty());
+
+    set_fault("/bundle/");
+    let new = setup.start_restore(&name).await.unwrap();
+    let restore = new.shards[0][0].progress(LongTask::Restore, 1).await;
+    assert!(restore.bytes < restore.total_bytes, "{restore:?}");
+
+    set_fault("/0000000100000000/");
+    let replay = new.shards[0][0].progress(LongTask::Replay, 0).await;
+    assert!(replay.bytes < replay.total_bytes, "{replay:?}");
+
+    setup.bucket.rules().always = None;
+    assert_eq!(digest(&new).await, digest(&setup.cluster).await);
+    assert!(new.shards[0][0].journal().await.progress.is_empty());
 }

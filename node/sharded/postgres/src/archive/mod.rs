@@ -16,6 +16,7 @@ pub(crate) use push::failed;
 use quartet_archive::store::Store;
 use quartet_archive::{Base, Job, PATH, Report, Task, location};
 use quartet_backup::{Error, Target};
+use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 use quartet_topology::message::Role;
@@ -114,11 +115,12 @@ impl Archiver {
     async fn run_job(&self, target: &Target, Job { stanza, task, .. }: &Job) -> Result<Option<Base>, Error> {
         let cluster = self.options.backups.open(&target.s3)?.child(&target.cluster);
         match task {
-            Task::BackUp => Repository::open(self.instance.clone(), &target.s3, &cluster)
-                .await?
-                .back_up(stanza)
-                .await
-                .map(Some),
+            Task::BackUp => {
+                let running = self.options.backups.journal().begin(LongTask::Backup, None);
+                let cluster = cluster.counting(&running);
+                let repository = Repository::open(self.instance.clone(), &target.s3, &cluster).await?;
+                repository.back_up(stanza).await.map(Some)
+            }
             Task::Keep(labels) => Store::new(&cluster, stanza).keep(labels).await.map(|()| None),
         }
     }

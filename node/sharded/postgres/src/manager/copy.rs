@@ -3,13 +3,16 @@
 use std::time::Instant;
 
 use quartet_client::database::INTERNAL_USER;
+use quartet_client::journal::LongTask;
+use quartet_supervise::state::folder_bytes;
 use quartet_topology::message::{Duty, Upstream};
 
-use super::{Manager, StepError, upstream};
+use super::progress::measured;
+use super::{FAILED_STARTS_MAX, Manager, StepError, upstream};
 use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
-use crate::space::Space;
+use crate::space::{Pressure, Space};
 use crate::sql::connect_to;
 use crate::tools::ToolError;
 use crate::tunnel::Tunnel;
@@ -17,6 +20,7 @@ use crate::{config, reserve, wal};
 
 /// Space for the WAL that is written during a copy, in addition to the databases.
 const SPARE_BYTES: u64 = 256 << 20;
+const REWIND_CONFIG: &str = "rewind.conf";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repair {
@@ -104,8 +108,14 @@ impl Manager {
             match repair {
                 Repair::Restart => {}
                 Repair::Rewind => self.rewind(&tunnel).await?,
-                Repair::Copy => self.clone_from(&tunnel, size).await?,
+                Repair::Copy => {
+                    if let Some(cause) = self.cause_of_copy(step, primary) {
+                        self.journal().record_full_copy(cause);
+                    }
+                    self.clone_from(&tunnel, size).await?;
+                }
             }
+            self.start_error = None;
             (self.rewound, self.failed_starts) = (repair != Repair::Copy, 0);
             Ok(())
         };
@@ -114,6 +124,20 @@ impl Manager {
             () = outdated => Ok(()),
             done = done => done,
         }
+    }
+
+    /// None without data.
+    fn cause_of_copy(&self, step: Step, primary: &Upstream) -> Option<&'static str> {
+        Some(match self.parts.volume.data() {
+            Data::Empty => return None,
+            Data::Broken | Data::Unreadable => "a rewind was interrupted, or the control file is missing",
+            Data::Promoting => "its promotion was interrupted",
+            _ if step == Step::Rewind || self.has_other_history(primary) => {
+                "its data cannot be rewound to the primary's timeline"
+            }
+            _ if self.failed_starts >= FAILED_STARTS_MAX => "PostgreSQL does not start with its data",
+            _ => "it cannot replicate from its position; the primary may have removed that WAL",
+        })
     }
 
     /// Stops the server, and waits until the topology knows it. Until then, this instance could be chosen as the primary
@@ -133,6 +157,13 @@ impl Manager {
         let data = self.parts.volume.pgdata();
         // The process ID in this file may belong to another process by now.
         let _ = std::fs::remove_file(data.join("postmaster.pid"));
+
+        // `pg_rewind` first recovers from a crash. The checkpoint after that would remove WAL that the rewind reads.
+        // Only a volume that is nearly full needs the space more.
+        let has_room = self.parts.volume.space().pressure() < Pressure::Critical;
+        let keep_wal = if has_room { "wal_keep_size = '1000TB'" } else { "" };
+        self.write(REWIND_CONFIG, &format!("include '{}'\n{keep_wal}\n", config::FILE))?;
+
         let run_dir = &self.parts.options.run_dir;
         let arguments = [
             "-D",
@@ -140,14 +171,17 @@ impl Manager {
             "--source-server",
             &self.source(&tunnel.address()),
             "--config-file",
-            &run_dir.join(config::FILE).display().to_string(),
+            &run_dir.join(REWIND_CONFIG).display().to_string(),
             "--no-sync",
         ];
         self.parts.volume.begin_rewind()?;
         self.parts.volume.save(|saved| saved.joined = false)?;
-        let output = self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments).await?;
+        // After a failure the rewind stays unfinished, so the next step is a copy.
+        let rewound = self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments).await;
+        let output = rewound
+            .inspect_err(|_| self.journal().record_full_copy("pg_rewind failed; the pod's log says why"))?;
         if self.control().await.is_some_and(|control| wal::is_missing(&data, control.consistent_at)) {
-            // The rewind stays unfinished, so the next step is a copy.
+            self.journal().record_full_copy("the primary has removed WAL that a rewind needs");
             return Err(StepError::WalRemoved);
         }
         self.parts.volume.flush().await?;
@@ -180,7 +214,10 @@ impl Manager {
             "--no-password",
             "--no-sync",
         ];
-        let copied = self.parts.programs.run(&self.parts.children, "pg_basebackup", &arguments).await;
+        let task = self.journal().begin(LongTask::Copy, Some(size));
+        let databases = new.join("base");
+        let copying = self.parts.programs.run(&self.parts.children, "pg_basebackup", &arguments);
+        let copied = measured(&task, move || Some(folder_bytes(&databases)), copying).await;
         // Nobody knows in advance how much WAL is written during the copy.
         self.copy_lacked_room =
             matches!(&copied, Err(ToolError::Failed { output, .. }) if lacked_room(output));

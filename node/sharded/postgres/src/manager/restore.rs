@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use quartet_archive::point::Details;
 use quartet_backup::{Chosen, Error, Reader};
+use quartet_client::journal::LongTask;
 
 use super::Manager;
+use super::progress::measured;
 use crate::archive::{Instance, Repository, cause, failed};
-use crate::server::{Server, kill_all};
+use crate::server::{Server, kill_all, replay_position};
 use crate::sql::{Local, socket};
-use crate::{config, passwords};
+use crate::{config, passwords, wal};
 
 /// PostgreSQL deletes it at the end of the recovery.
 const SIGNAL: &str = "recovery.signal";
@@ -45,16 +47,26 @@ impl Manager {
         let (programs, children, local) =
             (parts.programs.clone(), parts.children.clone(), parts.local.clone());
         let instance = Instance { programs, children, local, data: new.clone() };
-        let repository = Repository::open(instance, &wanted.s3, backup.cluster()).await?;
+
+        let download = self.journal().begin(LongTask::Restore, Some(base.bytes));
+        let repository =
+            Repository::open(instance, &wanted.s3, &backup.cluster().counting(&download)).await?;
         tracing::info!(backup = chosen.backup, point = %point.at, "restoring");
         repository.restore(&mark.stanza, base).await?;
+        drop(download);
+
+        let start = wal::replay_start(&new);
+        let total_bytes = start.map(|start| mark.position.0.saturating_sub(start));
+        let replay = self.journal().begin(LongTask::Replay, total_bytes);
+        let data = new.clone();
+        let replayed_bytes = move || Some(replay_position(&data)?.saturating_sub(start?));
         let settings = [
             ("restore_command", repository.restore_command(&mark.stanza)),
             ("recovery_target_name", point.name.clone()),
             ("recovery_target_timeline", mark.timeline.to_string()),
         ];
-        let recovered =
-            self.recover(&new, settings.map(|(name, value)| (name.to_owned(), value)).into()).await;
+        let recovery = self.recover(&new, settings.map(|(name, value)| (name.to_owned(), value)).into());
+        let recovered = measured(&replay, replayed_bytes, Box::pin(recovery)).await;
         recovered.map_err(|error| repository.failure().unwrap_or(error))?;
         parts.volume.flush().await.map_err(unusable)?;
         parts.volume.activate_new().map_err(unusable)?;

@@ -16,7 +16,8 @@ impl Manager {
         let unreadable = self.parts.volume.inspect().err().map(|error| error.to_string());
         let refused = self.parameters.error.clone().or_else(|| self.jobs.schema_error.clone());
         let refused = self.collations.problem().or(refused);
-        let mut message = self.message.clone().or(unreadable).or_else(|| status.error.clone()).or(reason);
+        let failure = self.message.clone().or(unreadable).or_else(|| self.start_error.clone());
+        let mut message = failure.or_else(|| status.error.clone()).or(reason);
         if self.parts.fence.state().is_paused() {
             message = Some(message.map_or_else(|| PAUSED.into(), |why| format!("{PAUSED}. {why}")));
         }

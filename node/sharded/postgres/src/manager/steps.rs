@@ -86,6 +86,7 @@ impl Manager {
 
     fn spawn(&self) -> Result<Server, StepError> {
         let parts = &self.parts;
+        parts.fence.forget_kill();
         let (options, data) = (&parts.options, parts.volume.pgdata());
         parts.volume.restrict_access().map_err(StepError::Start)?;
         let socket = socket(&options.run_dir, options.listen.port());
