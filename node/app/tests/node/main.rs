@@ -5,6 +5,7 @@ mod cluster;
 mod copies;
 mod link;
 mod lock_run;
+mod logs;
 mod managed;
 mod queues;
 mod security;
