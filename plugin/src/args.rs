@@ -41,7 +41,7 @@ pub(crate) enum Command {
     ReplaceVolume {
         #[arg(value_parser = pod)]
         pod: String,
-        /// Do not wait until the other members have their copies. Data may lose its last one.
+        /// Go on even if data may lose its last copy, or the members their quorum.
         #[arg(long, env = "QUARTET_ACCEPT_LOSS")]
         accept_loss: bool,
     },

@@ -137,6 +137,11 @@ impl Kubectl {
     }
 }
 
+/// Whether kubectl has failed for lack of a permission.
+pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
+    error.to_string().contains("Error from server (Forbidden)")
+}
+
 /// Kubernetes omits empty strings.
 pub(crate) fn text(field: &Value) -> &str {
     field.as_str().unwrap_or_default()

@@ -38,6 +38,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "starting again, a wrong volume and a wrong number of partitions delete no data; a restored claim is used";
     "remedies-other-class" = other_class, on_kind:
         "a volume that cannot grow moves to another StorageClass; three replacements at once lose no lock";
+    "remedies-single-member" = single_member, on_kind:
+        "the only member of a StorageCluster moves to another class, with few permissions; two members are refused";
     "remedies-lost-host" = lost_host, on_kind, exclusive:
         "a host that is off gets the taint: its pod is replaced, and its volume is kept";
 };
@@ -249,6 +251,53 @@ async fn other_class(stage: Stage) -> Result<()> {
     admin.delete_kept_volumes().await
 }
 
+async fn single_member(stage: Stage) -> Result<()> {
+    const RESTRICTED: &str = "export QUARTET_KUBE_AS=oncall;";
+    let (admin, test) = (Admin::new(&stage).await?, SingleCopies::with_members(&stage, 1).await?);
+    let name = &stage.namespace;
+    let clean_up =
+        format!("kubectl delete storageclass,clusterrole,clusterrolebinding {name} --ignore-not-found");
+    admin.run(&clean_up).await?;
+    admin
+        .run(&format!(
+            "kubectl create role read --verb get --resource storageclusters
+            kubectl create role delete --verb get,list,delete --resource pods,pvc
+            for role in read delete; do kubectl create rolebinding $role --role $role --user oncall; done
+            kubectl create clusterrole {name} --verb get,patch --resource pv
+            kubectl create clusterrolebinding {name} --clusterrole {name} --user oncall"
+        ))
+        .await?;
+    let is_refused = async |words: &str| {
+        let error =
+            admin.replace_with("files-0", RESTRICTED).await.err().context("the volume was replaced")?;
+        ensure!(format!("{error:#}").contains(words), "{error:#}");
+        Ok(())
+    };
+
+    copy_default_class(&stage, name, None).await?;
+    let variables = format!("RESOURCE=storagecluster/files CLASS={name} SIZE=256Mi");
+    admin.follow("Move to another StorageClass", &variables).await?;
+    test.cluster.change(json!({"replicas": 2, "copies": 2})).await?;
+    test.wait_complete().await?;
+    is_refused("two voters").await?;
+
+    test.cluster.change(json!({"replicas": 3, "copies": 3})).await?;
+    admin.replace("files-0").await?;
+    test.wait_complete().await?;
+    let status = test.cluster.status().await?;
+    ensure!(status.conditions.iter().all(|it| it.type_ != "OldStorageClass"), "a volume has the old class");
+
+    test.cluster.change(json!({"paused": true})).await?;
+    is_refused("get statefulsets").await?;
+    test.cluster.change(json!({"paused": false})).await?;
+    test.wait_complete().await?;
+    admin.replace_with("files-1", RESTRICTED).await?;
+    test.wait_complete().await?;
+
+    admin.run(&clean_up).await?;
+    admin.delete_kept_volumes().await
+}
+
 /// A StorageCluster of which each member has the only copy of some files.
 struct SingleCopies {
     cluster: storage_cluster::Cluster,
@@ -262,7 +311,11 @@ impl SingleCopies {
     }
 
     async fn create(stage: &Stage) -> Result<Self> {
-        let cluster = storage_cluster::Cluster::create(stage, "files", Self::spec(3)).await?;
+        Self::with_members(stage, 3).await
+    }
+
+    async fn with_members(stage: &Stage, members: u16) -> Result<Self> {
+        let cluster = storage_cluster::Cluster::create(stage, "files", Self::spec(members)).await?;
         let (client, mut files) = (cluster.client().await?, Vec::new());
         for number in 0..40 {
             files.push(Uploaded::upload(&client, &format!("file-{number}"), 1000).await?);

@@ -1,5 +1,6 @@
 //! `replace-volume`. It never deletes a volume: the claim goes only after its volume is set to `Retain`.
 
+mod mark;
 mod turn;
 
 use anyhow::{Context, Result};
@@ -26,7 +27,7 @@ pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accep
     }
 
     if let Err(error) = keep_volume(kubectl, &claim).await {
-        turn::mark(&resource, pod, false).await?;
+        mark::set(kubectl, pod, false).await?;
         return Err(error.context("nothing was changed"));
     }
 
@@ -84,6 +85,8 @@ async fn consequences(resource: &Resource, pod: &str) -> Result<String> {
             "WARNING: {} not ready. The quorum or the only copy of some data may be lost.",
             down.join(", ")
         ));
+    } else if turn::voters(resource) == 2 {
+        lines.push("WARNING: only two members vote, and the quorum needs both.".to_owned());
     } else if resource.has_primary(pod) {
         lines.push(
             "WARNING: it is a primary. Writes that no replica has may be lost. Promote a replica first."

@@ -1,5 +1,7 @@
 //! What Quartet does or permits on purpose never gives up the last copy of a confirmed write.
 //!
+//! The resource begins with one member, and grows. Its first pod loses its volume as soon as it may be evicted.
+//!
 //! While a client writes, a seed chooses operations and pods. Each operation begins as soon as Kubernetes or the plugin
 //! permits it, so it meets the ones before it half done. `QUARTET_SEED` and `QUARTET_ROUNDS` give other and longer runs.
 
@@ -59,6 +61,14 @@ const ROUND: [Operation; 9] = [
     Operation::ChangeClass,
 ];
 
+/// Each value is the number of members that may fail.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Size {
+    Single = 0,
+    Usual = 1,
+    Large = 2,
+}
+
 /// What differs between the kinds.
 pub(super) trait Routine: Client {
     /// Between two pods, so that a copy takes many seconds.
@@ -66,12 +76,12 @@ pub(super) trait Routine: Client {
     /// Writes before the first operation.
     const BALLAST: usize = 100;
 
-    /// The fields of the spec for its first size, or for a larger one.
-    fn size(is_large: bool) -> Value {
-        json!({"replicas": if is_large { 5 } else { 3 }})
+    /// The fields of the spec for this size.
+    fn size(size: Size) -> Value {
+        json!({"replicas": 2 * size as u8 + 1})
     }
 
-    /// The pods that exist at both sizes. One that is listed twice is chosen more often.
+    /// The pods of the usual size, beginning with that of the single member. One that is listed twice is chosen more often.
     fn pods() -> Vec<String> {
         (0..3).map(|ordinal| format!("{NAME}-{ordinal}")).collect()
     }
@@ -95,8 +105,8 @@ impl Routine for ShardedRows {
     const KIB_PER_SECOND: u32 = 6000;
 
     /// Only `async` can lose writes to a failover.
-    fn size(is_large: bool) -> Value {
-        json!({"replicasPerShard": if is_large { 2 } else { 1 }, "replication": {"mode": "async"}})
+    fn size(size: Size) -> Value {
+        json!({"replicasPerShard": size as u8, "replication": {"mode": "async"}})
     }
 
     fn pods() -> Vec<String> {
@@ -107,7 +117,7 @@ impl Routine for ShardedRows {
 
 pub(super) async fn run<C: Routine>(stage: Stage) -> Result<()> {
     let mut spec = C::spec();
-    for (field, value) in C::size(false).as_object().into_iter().flatten() {
+    for (field, value) in C::size(Size::Single).as_object().into_iter().flatten() {
         spec[field] = value.clone();
     }
     let cluster = Subject::<C::Kind>::create_within(&stage, NAME, spec, DEADLINE).await?;
@@ -139,7 +149,7 @@ struct Team<'a, C: Routine> {
     cluster: &'a Subject<C::Kind>,
     kubectl: Kubectl,
     random: Xoshiro256PlusPlus,
-    is_large: bool,
+    size: Size,
     /// Each ends the cordon of a host.
     late_hosts: JoinSet<Result<()>>,
 }
@@ -154,14 +164,22 @@ impl<'a, C: Routine> Team<'a, C> {
             cluster,
             kubectl: Kubectl::for_stage(&Paths::find()?, &cluster.stage).await?,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
-            is_large: false,
+            size: Size::Usual,
             late_hosts: JoinSet::new(),
         })
     }
 
-    /// Ends when the resource is Ready with its first size.
+    /// Ends when the resource is Ready with its usual size.
     async fn work(mut self) -> Result<()> {
         let began = Instant::now();
+        self.cluster.change(C::size(self.size)).await?;
+        // A single member has no budget.
+        self.cluster.wait_status("the growth", DEADLINE, |_| Ok(())).await?;
+        Box::pin(self.begin(Operation::EvictAndLoseVolume, &C::pods()[0]))
+            .await
+            .context("after the growth")?;
+        println!("    {:>4} s  grown, and the first volume lost", began.elapsed().as_secs());
+
         for _ in 0..setting("QUARTET_ROUNDS")? {
             let mut left = ROUND.to_vec();
             while !left.is_empty() {
@@ -173,7 +191,7 @@ impl<'a, C: Routine> Team<'a, C> {
             }
         }
 
-        self.cluster.change(C::size(false)).await?;
+        self.cluster.change(C::size(Size::Usual)).await?;
         while let Some(uncordoned) = self.late_hosts.join_next().await {
             uncordoned??;
         }
@@ -211,8 +229,8 @@ impl<'a, C: Routine> Team<'a, C> {
                 self.kubectl.shell(&annotate).await.map(drop)
             }
             Operation::Scale => {
-                self.is_large = !self.is_large;
-                self.cluster.change(C::size(self.is_large)).await
+                self.size = if self.size == Size::Usual { Size::Large } else { Size::Usual };
+                self.cluster.change(C::size(self.size)).await
             }
             Operation::HibernateAndStartLate => self.hibernate(pod).await,
             Operation::ChangeClass => {

@@ -21,6 +21,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "3→5→3 members under load: new members take their share, and every acknowledged file has three copies";
     "files-learners" = placement::learners, on_kind:
         "five of seven members vote; a learner is killed and loses its volume, and no file is lost";
+    "files-replace-after" = placement::replace_after, on_kind, exclusive:
+        "one of five members is down, and only then replaceAfter is set: the others get three copies of each file";
     "files-zones" = placement::zones, on_kind, exclusive:
         "when hosts get zones, the two copies of every file move to different zones";
     "files-mysql" = mysql::copied:

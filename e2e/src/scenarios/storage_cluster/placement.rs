@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::DeleteParams;
 use quartet_crds::storage_cluster::MemberState;
 use serde_json::{Value, json};
 
 use super::uploads::{DEADLINE, Uploads, all_files, spread};
 use crate::cluster::hosts;
-use crate::faults::process;
+use crate::faults::{hosts::cordon, process};
 use crate::scenarios::managed::zones::label;
 use crate::stage::Stage;
 use crate::storage_cluster::Cluster;
@@ -69,6 +71,34 @@ pub(super) async fn learners(stage: Stage) -> Result<()> {
     ensure!(voters == [true, true, true, true, true, false, false], "voters: {voters:?}");
     uploads.read_back(&client).await?;
     spread(&cluster, &client, 7, 3).await
+}
+
+pub(super) async fn replace_after(stage: Stage) -> Result<()> {
+    let cluster = Cluster::create_within(&stage, "files", spec(5, 3), DEADLINE).await?;
+    let client = cluster.client().await?;
+    let uploads = Uploads::start(&client);
+    uploads.more(200).await?;
+    uploads.read_back(&client).await?;
+    spread(&cluster, &client, 5, 3).await?;
+
+    // A pod cannot leave the host of its volume.
+    let cordon = cordon(&stage.client, &cluster.target(4).await?.host).await?;
+    stage.api::<Pod>().delete("files-4", &DeleteParams::default()).await?;
+    cluster.condition("FullyReplicated", "False", "CopiesUnreachable", DEADLINE).await?;
+
+    cluster.change(json!({"recovery": {"replaceAfter": "5s"}})).await?;
+    until("three copies of each file on the other members", DEADLINE, async || {
+        for file in all_files(&cluster.client().await?).await? {
+            let others = file.nodes.iter().filter(|node| *node != "node-5").count();
+            ensure!(others == 3, "{} is on {:?}", file.original_filename, file.nodes);
+        }
+        Ok(())
+    })
+    .await?;
+
+    cordon.heal().await?;
+    cluster.ready(DEADLINE).await?;
+    spread(&cluster, &client, 5, 3).await
 }
 
 pub(super) async fn zones(stage: Stage) -> Result<()> {
