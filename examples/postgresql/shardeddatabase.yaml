@@ -15,6 +15,7 @@ spec:
     resources:
       requests: {cpu: 500m, memory: 1Gi}
       limits: {memory: 1Gi}
+  parameters: {log_line_prefix: "%m [%p] %q%u@%d "} # with the user and the database
   databases: [{name: app, locale: en-US}] # the locale cannot be changed
   users: [{name: app, database: app}]
   tls: {enabled: true, required: true}

@@ -20,6 +20,7 @@ fn every_kind_has_valid_examples() {
         check::<GaleraCluster>(folder);
         check::<ShardedDatabase>(folder);
     }
+    check::<ShardedDatabase>("postgresql");
 }
 
 fn check<K: Resource<DynamicType = ()> + CustomResourceExt + DeserializeOwned>(folder: &str) {

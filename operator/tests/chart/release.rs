@@ -192,6 +192,31 @@ fn the_tag_of_one_image_wins_over_that_of_all_servers() {
     assert_eq!(images["MARIADB"], "quartet-mariadb:1.0.0-servers-2");
 }
 
+/// The advice of docs/server-fixes.md.
+#[test]
+fn a_users_repository_gets_the_server_tag_unless_it_has_its_own() {
+    let checkout = Checkout::new("1.0.0");
+    let fix = "image.serverTag=1.0.0-servers-2,image.postgres.repository=own.example/postgis";
+    for (set, tag) in [("image.postgres.tag=", "1.0.0-servers-2"), ("image.postgres.tag=mine", "mine")] {
+        let images = images(&checkout.render(&[fix, set]));
+        assert_eq!(images["POSTGRES"], format!("own.example/postgis:{tag}"));
+    }
+}
+
+#[test]
+fn only_the_listed_servers_are_built() {
+    for servers in ["", "postgres-17", "haproxy mariadb"] {
+        let checkout = Checkout::new("1.0.0");
+        checkout.run("images", &[("QUARTET_ONLY_SERVERS", servers)]).unwrap();
+
+        let names = servers.split_whitespace().chain(["operator", "node"]);
+        let wanted: BTreeSet<_> = names.map(|name| format!("{REGISTRY}/quartet-{name}")).collect();
+        let registry = checkout.read("registry");
+        let pushed = registry.lines().map(|line| line.split_once(':').unwrap().0.to_owned());
+        assert_eq!(pushed.collect::<BTreeSet<_>>(), wanted);
+    }
+}
+
 /// `helm upgrade --reuse-values` keeps the defaults of the earlier chart.
 #[test]
 fn values_without_a_server_tag_are_accepted() {
