@@ -2,39 +2,77 @@
 //!
 //! An object has another OID on each shard. The router translates values of `regclass` that move, but cannot know what a
 //! number means. Clients know the OIDs of shard 0, so only that shard can make such a comparison.
+//!
+//! A name, or the OID of a built-in object, is *portable*: it means the same on every shard.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
-use pg_query::protobuf::SubLink;
+use pg_query::protobuf::a_const::Val;
+use pg_query::protobuf::{AExpr, AExprKind, SubLink, SubLinkType, TypeCast};
 use pg_query::{Node, NodeEnum, NodeRef};
-use quartet_pgwire::SqlError;
+use quartet_client::sharding::bare;
+use quartet_pgwire::{SqlError, Type};
 
-use crate::bind::bound::{Bound, ColumnId, Origin, QueryId};
-use crate::parse::expression::{is_local_type, is_one_of};
+use crate::bind::binder::bind;
+use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
+use crate::parse::expression::{is_local_type, is_one_of, is_system_column};
 use crate::parse::node::{function_name, items, names, parts};
+use crate::parse::statement::Statement;
 use crate::parse::tree::{Part, walk};
+use crate::schema::database::Schema;
+use crate::schema::key::Parameters;
 use crate::schema::shape::Column;
 
-pub(super) fn compares_object_with_number(bound: &Bound<'_>, statement: &NodeEnum) -> bool {
-    let mut shapes = (0..bound.relations.len()).filter_map(|relation| bound.table(relation)?.shape);
-    if !shapes.any(|shape| shape.columns.iter().any(holds_objects)) {
-        return false;
+/// Lower OIDs are the same on all shards.
+pub(crate) const FIRST_OWN: u32 = 16_384;
+/// PostgreSQL's functions that return an object, apart from those that are named after its type.
+const OBJECT_FUNCTIONS: &str = "get_current_ts_config pg_typeof pg_partition_root";
+
+impl Statement {
+    /// Whether its plan may depend on which of its parameters are OIDs.
+    pub fn may_take_oids(&self, schema: &Schema) -> bool {
+        let mut shapes = self.scan.relations.iter().filter_map(|(space, name)| schema.shape(space, name));
+        schema.shards > 1
+            && shapes.any(|shape| shape.columns.iter().any(holds_objects))
+            && (self.scan.is_physical || self.depth.with_stack(|| bind(schema, self, None).compares_oids))
     }
 
-    let mut finder = Finder { bound, outputs: HashMap::new(), is_found: false };
-    walk(statement, |part| {
-        if let Part::Node(node) = part {
-            finder.visit(node);
-        }
-    });
-    for relation in &bound.relations {
-        let Origin::Join(join) = &relation.origin else { continue };
-        for sides in &join.using {
-            let kinds = sides.map(|side| finder.column(side));
-            finder.note(kinds);
-        }
+    /// The statement for one execution. Its plan must not be used with other parameters.
+    #[must_use]
+    pub fn with_portable_parameters(&self, Parameters { bind, types }: Parameters<'_>) -> Self {
+        let is_portable = |at: &usize| match &bind.values[*at] {
+            None => true,
+            // The router translates an object.
+            Some(value) if bind.is_binary(*at) => {
+                types.get(*at).is_some_and(|oid| is_oid_of_object_type(*oid)) || is_low_integer(value)
+            }
+            Some(value) => is_portable_text(&String::from_utf8_lossy(value)),
+        };
+
+        let mut statement = self.depth.with_stack(|| self.clone());
+        statement.scan.portable_parameters =
+            (0..bind.values.len()).filter(is_portable).map(|at| at + 1).collect();
+        statement
     }
-    finder.is_found
+}
+
+pub(super) fn compares_object_with_number(bound: &Bound<'_>, statement: &Statement) -> bool {
+    let mut shapes = (0..bound.relations.len()).filter_map(|relation| bound.table(relation)?.shape);
+    shapes.any(|shape| shape.columns.iter().any(holds_objects)) && Finder::search(bound, statement).is_found
+}
+
+/// Whether it uses a system column or a type of one server, other than to test whether an object has a given name.
+pub(crate) fn uses_physical_values(bound: &Bound<'_>, statement: &Statement) -> bool {
+    let tested = Finder::search(bound, statement).tested_casts;
+    let mut is_found = false;
+    walk(&statement.node, |part| match part {
+        Part::Node(NodeRef::ColumnRef(column)) => is_found |= is_system_column(&last_name(&column.fields)),
+        Part::Node(NodeRef::TypeName(name)) if !tested.contains(&name.location) => {
+            is_found |= is_local_type(&last_name(&name.names));
+        }
+        _ => {}
+    });
+    is_found
 }
 
 /// For a change that other shards would have to make.
@@ -49,6 +87,32 @@ pub(crate) fn holds_objects(column: &Column) -> bool {
     is_object_type(column.base.trim_end_matches("[]"))
 }
 
+/// Also for an array.
+pub(crate) fn is_oid_of_object_type(oid: u32) -> bool {
+    Type::from_oid(oid).is_some_and(|found| is_object_type(found.name().trim_start_matches('_')))
+}
+
+/// For the input of an object, a number, or an array of them. A name cannot begin with a digit unless it has quotes.
+fn is_portable_text(text: &str) -> bool {
+    let is_portable = |item: &str| {
+        let digits = item.trim().trim_start_matches(['+', '-', '\\']);
+        !digits.starts_with(|first: char| first.is_ascii_digit())
+            || item.trim().parse::<u32>().is_ok_and(|oid| oid < FIRST_OWN)
+    };
+    let is_array = text.trim_start().starts_with(['{', '[']);
+    if is_array { text.split(['{', '}', ',', '"']).all(is_portable) } else { is_portable(text) }
+}
+
+fn is_low_integer(binary: &[u8]) -> bool {
+    binary.split_last_chunk().is_some_and(|(high, low)| {
+        high.iter().all(|byte| *byte == 0) && u32::from(u16::from_be_bytes(*low)) < FIRST_OWN
+    })
+}
+
+fn last_name(parts: &[Node]) -> String {
+    names(parts).pop().unwrap_or_default()
+}
+
 fn is_object_type(name: &str) -> bool {
     name.starts_with("reg") && is_local_type(name)
 }
@@ -56,35 +120,60 @@ fn is_object_type(name: &str) -> bool {
 /// What an expression is, if it is compared with an object. An expression has the highest kind of its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
+    /// NULL, or a constant or parameter with a portable value.
+    Portable,
     Number,
-    /// NULL, a variable of stored code, or what is computed from an object.
+    /// A variable of stored code, or what is computed from an object.
     Unknown,
     Object,
 }
 
 struct Finder<'a> {
     bound: &'a Bound<'a>,
+    portable_parameters: &'a BTreeSet<usize>,
     /// The kinds that are known, by query and position.
     outputs: HashMap<(QueryId, usize), Kind>,
+    function_items: HashMap<RelationId, Kind>,
     is_found: bool,
+    /// The positions of the types in tests such as `object = 'name'::regclass`.
+    tested_casts: BTreeSet<i32>,
 }
 
-impl Finder<'_> {
+impl<'a> Finder<'a> {
+    fn search(bound: &'a Bound<'a>, statement: &'a Statement) -> Self {
+        let mut finder = Self {
+            bound,
+            portable_parameters: &statement.scan.portable_parameters,
+            outputs: HashMap::new(),
+            function_items: HashMap::new(),
+            is_found: false,
+            tested_casts: BTreeSet::new(),
+        };
+        walk(&statement.node, |part| {
+            if let Part::Node(node) = part {
+                finder.visit(node);
+            }
+        });
+
+        for relation in &bound.relations {
+            let Origin::Join(join) = &relation.origin else { continue };
+            for sides in &join.using {
+                let kinds = sides.map(|side| finder.column(side));
+                finder.note(kinds);
+            }
+        }
+        finder
+    }
+
     fn visit(&mut self, node: NodeRef<'_>) {
         match node {
-            NodeRef::AExpr(test)
-                if is_one_of("= <> < > <= >=", &names(&test.name).pop().unwrap_or_default()) =>
-            {
-                if let Some((left, right)) = test.lexpr.as_deref().zip(test.rexpr.as_deref()) {
-                    self.compare(left, right);
-                }
-            }
+            NodeRef::AExpr(test) => self.operation(test),
             NodeRef::CaseExpr(case) => {
                 for branch in &case.args {
                     if let Some(NodeEnum::CaseWhen(when)) = &branch.node
                         && let Some((left, right)) = case.arg.as_deref().zip(when.expr.as_deref())
                     {
-                        self.compare(left, right);
+                        self.compare(left, right, true);
                     }
                 }
             }
@@ -93,16 +182,54 @@ impl Finder<'_> {
         }
     }
 
-    fn compare(&mut self, left: &Node, right: &Node) {
+    fn operation(&mut self, test: &AExpr) {
+        let operator = last_name(&test.name);
+        // The result of NULLIF is its first operand, not a truth value.
+        let is_equality = is_one_of("= <> @> <@ &&", &operator) && test.kind() != AExprKind::AexprNullif;
+        if let Some((left, right)) = test.lexpr.as_deref().zip(test.rexpr.as_deref())
+            && (is_equality || is_one_of("= < > <= >=", &operator) || operator.contains("BETWEEN"))
+        {
+            self.compare(left, right, is_equality);
+        }
+    }
+
+    fn compare(&mut self, left: &Node, right: &Node, is_equality: bool) {
         match (&left.node, &right.node) {
-            (_, Some(NodeEnum::List(list))) => list.items.iter().for_each(|item| self.compare(left, item)),
+            (_, Some(NodeEnum::List(list))) => {
+                list.items.iter().for_each(|item| self.compare(left, item, is_equality));
+            }
             (Some(NodeEnum::RowExpr(left)), Some(NodeEnum::RowExpr(right))) => {
-                left.args.iter().zip(&right.args).for_each(|(left, right)| self.compare(left, right));
+                left.args
+                    .iter()
+                    .zip(&right.args)
+                    .for_each(|(left, right)| self.compare(left, right, is_equality));
             }
             _ => {
                 let kinds = [left, right].map(|side| self.expression(side));
                 self.note(kinds);
+                if is_equality && kinds == [Kind::Object; 2] {
+                    self.note_casts(left);
+                    self.note_casts(right);
+                }
             }
+        }
+    }
+
+    /// `tested` is an object or an array of them, and is compared with another.
+    fn note_casts(&mut self, tested: &Node) {
+        match &tested.node {
+            Some(NodeEnum::TypeCast(cast)) if self.highest_of_parts(tested) == Kind::Portable => {
+                self.tested_casts.extend(cast.type_name.as_ref().map(|name| name.location));
+            }
+            Some(NodeEnum::AArrayExpr(_) | NodeEnum::CoalesceExpr(_)) => {
+                let parts = parts(tested).unwrap_or_default();
+                if parts.iter().all(|part| matches!(self.expression(part), Kind::Object | Kind::Portable)) {
+                    for part in parts {
+                        self.note_casts(part);
+                    }
+                }
+            }
+            _ => {}
         }
     }
 
@@ -123,23 +250,51 @@ impl Finder<'_> {
     }
 
     fn expression(&mut self, node: &Node) -> Kind {
-        let is_object = match &node.node {
-            Some(NodeEnum::AConst(constant)) if constant.isnull => return Kind::Unknown,
-            Some(NodeEnum::ColumnRef(_)) => return self.column(self.bound.column(node)),
+        let given = |is_portable| if is_portable { Kind::Portable } else { Kind::Number };
+        match &node.node {
+            Some(NodeEnum::AConst(constant)) => given(match &constant.val {
+                Some(Val::Sval(text)) => is_portable_text(&text.sval),
+                Some(Val::Ival(number)) => number.ival.cast_unsigned() < FIRST_OWN,
+                _ => constant.isnull,
+            }),
+            Some(NodeEnum::ParamRef(parameter)) => {
+                given(self.portable_parameters.contains(&(parameter.number.unsigned_abs() as usize)))
+            }
+            Some(NodeEnum::ColumnRef(_)) => self.column(self.bound.column(node)),
             Some(NodeEnum::SubLink(link)) => {
-                let query = self.bound.query_of(link.subselect.as_deref());
-                return query.map_or(Kind::Unknown, |query| self.output(query, 0));
+                let has_value =
+                    matches!(link.sub_link_type(), SubLinkType::ExprSublink | SubLinkType::ArraySublink);
+                let query = self.bound.query_of(link.subselect.as_deref()).filter(|_| has_value);
+                query.map_or(Kind::Unknown, |query| self.output(query, 0))
             }
-            Some(NodeEnum::TypeCast(cast)) => {
-                cast.type_name.iter().any(|it| names(&it.names).last().is_some_and(|it| is_object_type(it)))
+            Some(NodeEnum::CaseExpr(case)) => {
+                let results = case.args.iter().chain(case.defresult.as_deref());
+                results.map(|result| self.expression(result)).max().unwrap_or(Kind::Unknown)
             }
-            Some(NodeEnum::FuncCall(call)) => {
-                function_name(call).strip_prefix("to_").is_some_and(is_object_type)
+            Some(NodeEnum::CaseWhen(when)) => {
+                when.result.as_deref().map_or(Kind::Unknown, |result| self.expression(result))
             }
-            Some(NodeEnum::AExpr(_) | NodeEnum::NullTest(_)) => false,
-            _ => return self.highest_of_parts(node),
-        };
-        if is_object { Kind::Object } else { self.highest_of_parts(node).min(Kind::Unknown) }
+            Some(NodeEnum::TypeCast(cast)) if self.casts_to_object(cast) => Kind::Object,
+            Some(NodeEnum::FuncCall(call)) if self.returns_object(&function_name(call)) => Kind::Object,
+            Some(NodeEnum::FuncCall(call)) if function_name(call) == "unnest" && call.args.len() == 1 => {
+                self.highest_of_parts(node)
+            }
+            Some(
+                NodeEnum::TypeCast(_) | NodeEnum::FuncCall(_) | NodeEnum::AExpr(_) | NodeEnum::NullTest(_),
+            ) => self.highest_of_parts(node).clamp(Kind::Number, Kind::Unknown),
+            _ => self.highest_of_parts(node),
+        }
+    }
+
+    fn casts_to_object(&self, cast: &TypeCast) -> bool {
+        let name = cast.type_name.as_ref().map(|name| last_name(&name.names)).unwrap_or_default();
+        is_object_type(&name) || self.bound.functions.object_domains.contains(&name)
+    }
+
+    fn returns_object(&self, function: &str) -> bool {
+        is_object_type(function.strip_prefix("to_").unwrap_or(function))
+            || is_one_of(OBJECT_FUNCTIONS, function)
+            || self.bound.functions.with_object_result.contains(bare(function))
     }
 
     fn highest_of_parts(&mut self, node: &Node) -> Kind {
@@ -151,12 +306,31 @@ impl Finder<'_> {
         let (bound, Some(column)) = (self.bound, column) else { return Kind::Unknown };
         match &bound.relations[column.relation].origin {
             Origin::Table(_) if bound.definition(column).is_some_and(holds_objects) => Kind::Object,
+            Origin::Other if column.at == 0 => self.function_item(column.relation),
             Origin::Table(_) | Origin::Other => Kind::Number,
             Origin::Subquery(query) | Origin::With(query) => self.output(*query, column.at),
             Origin::Join(join) => {
-                join.using.get(column.at).map_or(Kind::Unknown, |[left, _]| self.column(*left))
+                join.using.get(column.at).map_or(Kind::Unknown, |[left, right]| match self.column(*left) {
+                    Kind::Portable => self.column(*right),
+                    kind => kind,
+                })
             }
         }
+    }
+
+    /// The first column of a function in FROM.
+    fn function_item(&mut self, relation: RelationId) -> Kind {
+        let item = self.bound.function_items.iter().find(|(id, _)| *id == relation);
+        let Some(NodeEnum::RangeFunction(range)) = item.and_then(|(_, item)| item.node.as_ref()) else {
+            return Kind::Number;
+        };
+        if let Some(known) = self.function_items.get(&relation) {
+            return *known;
+        }
+
+        let call = range.functions.iter().flat_map(items).next();
+        let kind = call.map(|call| self.expression(call)).filter(|kind| *kind != Kind::Unknown);
+        *self.function_items.entry(relation).or_insert(kind.unwrap_or(Kind::Number))
     }
 
     fn output(&mut self, id: QueryId, at: usize) -> Kind {
@@ -165,12 +339,12 @@ impl Finder<'_> {
         }
 
         let query = &self.bound.queries[id];
-        let first_row = query.select().and_then(|select| select.values_lists.first());
+        let rows = query.select().into_iter().flat_map(|select| &select.values_lists);
         let output = query.output(at);
-        let value = first_row.and_then(|row| items(row).get(at)).or_else(|| output?.value);
-        let kind = match (&query.inputs[..], value) {
+        let values = rows.filter_map(|row| items(row).get(at)).chain(output.and_then(|output| output.value));
+        let kind = match (&query.inputs[..], values.map(|value| self.expression(value)).max()) {
             ([left, right], _) => self.output(*left, at).max(self.output(*right, at)),
-            (_, Some(value)) => self.expression(value),
+            (_, Some(kind)) => kind,
             _ => self.column(output.and_then(|output| output.field.column)),
         };
         self.outputs.insert((id, at), kind);

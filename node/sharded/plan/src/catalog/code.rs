@@ -5,12 +5,14 @@ use std::sync::{Arc, LazyLock};
 
 use pg_query::NodeEnum;
 use pg_query::protobuf::AStar;
+use quartet_client::sharding::bare;
 
 use super::snapshot::{Part, Relation, Snapshot, Use};
+use crate::bind::objects::is_oid_of_object_type;
 use crate::code::body::Body;
 use crate::parse::effects::Effects;
 use crate::parse::expression::{is_random, is_standard};
-use crate::parse::tokens::called_names;
+use crate::parse::tokens::{called_names, name_of};
 use crate::parse::words::{own_effects, words};
 use crate::plan::template::Recent;
 use crate::schema::database::{RelationEffects, Schema};
@@ -174,6 +176,13 @@ impl Code {
     pub(super) fn reading_functions(&self, snapshot: &Snapshot) -> Functions {
         let listed = |name: &str| snapshot.settings.get(name).map_or("", String::as_str);
         let mut known = Functions::parse(listed("quartet.functions"), listed("quartet.overloaded"));
+        known.with_object_result =
+            names_of_objects(snapshot.functions.iter().map(|it| (&it.name[..], it.result)))
+                .map(str::to_owned)
+                .collect();
+        known.object_domains = names_of_objects(snapshot.types.iter().map(|it| (bare(&it.path), it.base)))
+            .map(name_of)
+            .collect();
         for name in self.functions.keys().filter(|name| self.of_function(name) != Effects::default()) {
             known.distrust(name);
         }
@@ -259,4 +268,18 @@ impl Code {
         }
         named
     }
+}
+
+/// The names that always come with the OID of `regclass` or a similar type.
+fn names_of_objects<'a>(
+    typed: impl Iterator<Item = (&'a str, u32)> + Clone,
+) -> impl Iterator<Item = &'a str> {
+    let mut found: BTreeSet<&str> =
+        typed.clone().filter(|(_, oid)| is_oid_of_object_type(*oid)).map(|(name, _)| name).collect();
+    for (name, oid) in typed {
+        if found.contains(name) && !is_oid_of_object_type(oid) {
+            found.remove(name);
+        }
+    }
+    found.into_iter()
 }

@@ -7,9 +7,8 @@ use bytes::{Bytes, BytesMut};
 use quartet_pgwire::{Bind, Reader, SqlError, Type};
 
 use super::snapshot::Snapshot;
+use crate::bind::objects::FIRST_OWN;
 
-/// Lower OIDs are the same on all shards.
-const FIRST_OWN: u32 = 16_384;
 /// The deepest nesting of arrays and records.
 const LEVELS_MAX: u8 = 100;
 

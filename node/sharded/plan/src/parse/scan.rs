@@ -50,6 +50,8 @@ pub struct Scan {
     pub is_physical: bool,
     /// The highest parameter number.
     pub parameters: u16,
+    /// For one execution: the numbers of the parameters that are known not to be OIDs of shard 0.
+    pub portable_parameters: BTreeSet<usize>,
     /// The name of the temporary relation that it creates.
     pub temporary: Option<String>,
     /// It is a DO block, whose words count as names of functions.

@@ -5,7 +5,7 @@ use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
 use crate::bind::binder::bind;
-use crate::bind::objects::refuse_comparison;
+use crate::bind::objects::{refuse_comparison, uses_physical_values};
 use crate::build::insert::{Insert, on_each_shard};
 use crate::build::merge::Merge;
 use crate::parse::action::Action;
@@ -221,7 +221,8 @@ pub(crate) fn check_guards(schema: &Schema, statement: &Statement) -> Result<(),
 
 /// Each shard runs the whole statement for its own rows of the target, so all else must have one value everywhere.
 fn check_broadcast(schema: &Schema, statement: &Statement) -> Result<(), SqlError> {
-    if bind(schema, statement, None).compares_oids {
+    let bound = bind(schema, statement, None);
+    if bound.compares_oids {
         return Err(refuse_comparison());
     }
 
@@ -245,7 +246,9 @@ fn check_broadcast(schema: &Schema, statement: &Statement) -> Result<(), SqlErro
             "MERGE with INSERT".into()
         }
         _ if scan.changes > 1 => "INSERT, UPDATE or DELETE in WITH".into(),
-        _ if scan.is_physical || has_catalog => "a system column, catalog or OID in a change".to_owned(),
+        _ if has_catalog || uses_physical_values(&bound, statement) => {
+            "a system column, catalog or OID in a change".to_owned()
+        }
         _ => return Ok(()),
     };
     Err(multi_shard_error(&what))

@@ -25,6 +25,10 @@ pub(crate) struct Functions {
     pub(crate) with_unsharded: BTreeSet<String>,
     /// The operators, aggregates and types that run one of those.
     pub(crate) implied_unsharded: BTreeSet<String>,
+    /// Those that return `regclass` or a similar type.
+    pub(crate) with_object_result: BTreeSet<String>,
+    /// The domains over such a type.
+    pub(crate) object_domains: BTreeSet<String>,
     /// Only harmless expressions count as portable.
     is_cautious: bool,
 }
@@ -137,6 +141,8 @@ impl Functions {
                     || (is_standard(&name) && self.is_as_named(&name))
                     || is_shared_clock(&name)
             }
+            // With a database, the name cannot be printed.
+            NodeEnum::AExpr(operation) => operation.name.len() <= 2,
             NodeEnum::ColumnRef(column) => !is_system_column(&names(&column.fields).pop()?),
             NodeEnum::TypeCast(cast) => !is_local_type(&names(&cast.type_name.as_ref()?.names).pop()?),
             _ => true,

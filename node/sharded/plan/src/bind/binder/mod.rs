@@ -43,7 +43,7 @@ pub(crate) fn bind<'a>(
         fields_left: FIELDS_MAX,
     };
     binder.visit(statement.node.to_ref());
-    binder.bound.compares_oids = compares_object_with_number(&binder.bound, &statement.node);
+    binder.bound.compares_oids = compares_object_with_number(&binder.bound, statement);
     binder.bound
 }
 

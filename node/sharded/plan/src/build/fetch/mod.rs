@@ -163,6 +163,17 @@ impl Fetch {
         site: Site<'_>,
         options: FetchOptions,
     ) -> Result<Self, SqlError> {
+        Self::with_portable_parameters(schema, text, site, options, &BTreeSet::new())
+    }
+
+    /// `portable` is from the scan of [`Statement::with_portable_parameters`].
+    pub fn with_portable_parameters(
+        schema: &Schema,
+        text: &str,
+        site: Site<'_>,
+        options: FetchOptions,
+        portable: &BTreeSet<usize>,
+    ) -> Result<Self, SqlError> {
         // Only these survive when planning starts again.
         let mut text = text.to_owned();
         let mut undescribed = Vec::new();
@@ -170,7 +181,9 @@ impl Fetch {
         let mut reads_drivers_in_place = true;
 
         loop {
-            let statement = &read_one(&text)?;
+            let mut statement = read_one(&text)?;
+            statement.scan.portable_parameters.clone_from(portable);
+            let statement = &statement;
             let scan = &statement.scan;
             let depth = statement.depth;
             let is_cautious = options.is_cautious

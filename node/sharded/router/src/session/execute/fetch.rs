@@ -268,7 +268,9 @@ impl Executor<'_> {
         };
         let mut options = fetching.options;
         options.is_cautious = self.is_cautious();
-        Fetch::with_options(fetching.schema.as_ref().unwrap_or(&catalog.schema), fetching.sql, site, options)
+        let schema = fetching.schema.as_ref().unwrap_or(&catalog.schema);
+        let portable = &fetching.planned.execution.statement.scan.portable_parameters;
+        Fetch::with_portable_parameters(schema, fetching.sql, site, options, portable)
     }
 
     /// The statement gets a later snapshot. It must not judge new rows of its target by old rows of its sources.

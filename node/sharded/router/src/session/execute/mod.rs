@@ -218,7 +218,15 @@ impl<'a> Executor<'a> {
         if self.reads_catalog(execution.statement).await? {
             return Box::pin(self.introspect(execution)).await;
         }
-        self.run_with_current_catalog(execution).await
+
+        let Execution { statement, bind, .. } = execution;
+        let mut for_parameters = None;
+        if !bind.values.is_empty() && statement.may_take_oids(&self.catalog().await?.schema) {
+            let types = &self.parameter_types(execution).await?;
+            for_parameters = Some(Box::new(statement.with_portable_parameters(Parameters { bind, types })));
+        }
+        let statement = for_parameters.as_deref().unwrap_or(statement);
+        self.run_with_current_catalog(Execution { statement, ..execution }).await
     }
 
     /// From here on, rows must have the columns with which the statement was described.
@@ -288,7 +296,11 @@ impl<'a> Executor<'a> {
                 return Ok((catalog, Arc::new(plan)));
             }
         }
-        self.plan(execution.prepared, execution.statement).await
+
+        // A plan for the values of the parameters is not kept with the prepared statement.
+        let is_for_values = !execution.statement.scan.portable_parameters.is_empty();
+        let single_use = is_for_values.then(|| Prepared::new(None, Vec::new(), false));
+        self.plan(single_use.as_deref().unwrap_or(execution.prepared), execution.statement).await
     }
 
     /// `None` if no `quartet.key` applies to the statement.
