@@ -46,7 +46,7 @@ pub use parse::explain::{explain_options, explained};
 pub use parse::expression::only_reads;
 pub use parse::outline::{Outline, read_part};
 pub use parse::statement::{Lookup, Statement, read, read_one};
-pub use parse::tokens::{KEY_SETTINGS, tokens, with_lent_values};
+pub use parse::tokens::{KEY_SETTINGS, tokens, with_lent_values, without_database_of_catalogs};
 pub use parse::words::is_custom_setting;
 pub use plan::copy::TableCopy;
 pub use plan::definition::ConcurrentIndex;

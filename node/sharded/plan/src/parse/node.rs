@@ -92,9 +92,10 @@ pub(crate) fn names(nodes: &[Node]) -> Vec<String> {
     nodes.iter().map(word).collect()
 }
 
-/// The name of a function. Only `pg_catalog` is omitted, so that users' functions differ from built-in ones.
+/// The name of a function without its database, which PostgreSQL checks. Of the schemas, only `pg_catalog` is omitted, so that
+/// users' functions differ from built-in ones.
 pub(crate) fn function_name(call: &FuncCall) -> String {
-    let mut names = names(&call.funcname);
+    let mut names = names(&call.funcname[call.funcname.len().saturating_sub(2)..]);
     if names.first().is_some_and(|schema| schema == "pg_catalog") {
         names.remove(0);
     }

@@ -3,12 +3,13 @@
 //! The printer of `pg_query` has faults that change the meaning of a statement. So each text is parsed again, and is used
 //! only if that gives the tree that was printed.
 
-use pg_query::protobuf::{self, ParseResult, RawStmt, ResTarget, SelectStmt, TypeName};
-use pg_query::{Node, NodeEnum};
+use pg_query::protobuf::{self, ObjectType, ParseResult, RawStmt, ResTarget, SelectStmt, TypeName};
+use pg_query::{Node, NodeEnum, NodeRef};
 use pg_query_prost::Message;
 use quartet_pgwire::{SqlError, SqlState};
 
 use crate::parse::node::name_node;
+use crate::parse::tree::{Part, walk};
 
 /// The printer writes `char`, which has one character, for the first, and `true` for `'t'::boolean`.
 const MISPRINTED_TYPES: [&str; 2] = ["bpchar", "bool"];
@@ -33,6 +34,10 @@ pub(crate) fn statement_sql(node: NodeEnum) -> Result<String, SqlError> {
     let refused = |why: &str| {
         SqlError::unsupported(format!("cannot rewrite this statement for the shards: {why}"), "Simplify it.")
     };
+    if has_operator_with_database(&node) {
+        return Err(refused("the name of an operator has a database"));
+    }
+
     let expected = structure(&node);
     let print = |tree: &ParseResult| {
         let text = pg_query::deparse(tree, pg_query::DeparseOptions::default())
@@ -61,6 +66,24 @@ pub(crate) fn structure(node: &NodeEnum) -> String {
         follows_position = POSITIONS.iter().any(|end| field.ends_with(end));
     }
     structure
+}
+
+/// The printer cannot write such a name. In a build without optimizations, it would end the process.
+fn has_operator_with_database(node: &NodeEnum) -> bool {
+    let drops_operator =
+        matches!(node, NodeEnum::DropStmt(drop) if drop.remove_type() == ObjectType::ObjectOperator);
+    let mut is_found = false;
+    walk(node, |part| {
+        let name = match part {
+            Part::Node(NodeRef::AExpr(operation)) => &operation.name,
+            Part::Node(NodeRef::SubLink(link)) => &link.oper_name,
+            Part::Node(NodeRef::SortBy(sort)) => &sort.use_op,
+            Part::Node(NodeRef::ObjectWithArgs(object)) if drops_operator => &object.objname,
+            _ => return,
+        };
+        is_found |= name.len() > 2;
+    });
+    is_found
 }
 
 /// A copy whose [`MISPRINTED_TYPES`] are in capitals. The printer then writes them as they are, and the parser folds them.
@@ -158,6 +181,18 @@ mod tests {
     fn a_tree_that_is_printed_with_another_meaning_is_refused() {
         let error = sql(&parse("a::pg_catalog.\"int4 + 1\"").unwrap()).unwrap_err();
         assert_eq!(error.code, SqlState::FEATURE_NOT_SUPPORTED);
+    }
+
+    #[test]
+    fn an_operator_with_a_database_is_not_given_to_the_printer() {
+        for text in [
+            "SELECT 1 OPERATOR(app.own.+) 1",
+            "SELECT 1 OPERATOR(app.own.=) ANY (SELECT 1)",
+            "SELECT 1 ORDER BY 1 USING OPERATOR(app.own.<)",
+            "DROP OPERATOR app.own.+ (int, int)",
+        ] {
+            assert!(statement_sql(statement(text).unwrap()).is_err(), "{text}");
+        }
     }
 
     proptest! {

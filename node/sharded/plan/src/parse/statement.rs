@@ -187,7 +187,7 @@ impl Statement {
         let listed = self.listed_relations().into_iter().filter_map(|parts| {
             let (name, schema) = parts.split_last()?;
             let Some(NodeEnum::String(name)) = &name.node else { return None };
-            names(schema).iter().all(|it| it == "pg_temp").then_some(&name.sval)
+            names(schema).last().is_none_or(|it| it == "pg_temp").then_some(&name.sval)
         });
         let named = self.scan.relations.iter().filter(|(schema, _)| matches!(&schema[..], "" | "pg_temp"));
         named.map(|(_, name)| name).chain(listed)

@@ -26,21 +26,24 @@ pub(crate) fn statistics_call(item: &Node) -> Option<&FuncCall> {
 
 /// The text of the statements, with a call in the place of each such name.
 pub(crate) fn with_calls<'a>(text: &str, statements: impl Iterator<Item = &'a NodeEnum>) -> String {
-    let mut positions = Vec::new();
+    let mut views = Vec::new();
     for statement in statements {
         walk(statement, |part| match part {
-            Part::Listed(it) if is_statistics(&it.schemaname, &it.relname) => positions.push(it.location),
+            Part::Listed(it) if is_statistics(&it.schemaname, &it.relname) => views.push(it),
             _ => {}
         });
     }
     let (mut tokens, mut text) = (tokens(text), text.to_owned());
     tokens.retain(|token| !matches!(token.token(), Token::SqlComment | Token::CComment));
     let end = |token: &ScanToken| token.end.unsigned_abs() as usize;
-    // The word before the name, and its three tokens.
-    for four in tokens.windows(4).rev().filter(|four| positions.contains(&four[1].start)) {
-        text.insert_str(end(&four[3]), "()");
-        if four[0].token() == Token::Table {
-            text.replace_range(four[0].start.unsigned_abs() as usize..end(&four[0]), "SELECT * FROM");
+    for (at, pair) in tokens.windows(2).enumerate().rev() {
+        let Some(view) = views.iter().find(|view| view.location == pair[1].start) else { continue };
+        let name_tokens = if view.catalogname.is_empty() { 3 } else { 5 };
+        let Some(last) = tokens.get(at + name_tokens) else { continue };
+
+        text.insert_str(end(last), "()");
+        if pair[0].token() == Token::Table {
+            text.replace_range(pair[0].start.unsigned_abs() as usize..end(&pair[0]), "SELECT * FROM");
         }
     }
     text

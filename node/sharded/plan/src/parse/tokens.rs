@@ -56,6 +56,25 @@ pub(crate) fn with_quoted_setting(text: &str) -> Option<String> {
     (copied > 0).then(|| quoted + &text[copied..])
 }
 
+/// Turns `database.pg_catalog.name` into `pg_catalog.name`, and does the same for `information_schema`. `None` if the text has
+/// no such name.
+pub fn without_database_of_catalogs(sql: &str) -> Option<String> {
+    let mut tokens = tokens(sql);
+    tokens.retain(|token| !matches!(token.token(), Token::SqlComment | Token::CComment));
+    let span = |token: &ScanToken| token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize;
+    let word = |token: &ScanToken| sql.get(span(token)).unwrap_or_default();
+
+    let (mut shorter, mut copied) = (String::new(), 0);
+    for name in tokens.windows(4).filter(|name| word(&name[1]) == "." && word(&name[3]) == ".") {
+        if matches!(&name_of(word(&name[2]))[..], "pg_catalog" | "information_schema") {
+            // A name in quotes needs no space before it.
+            shorter.extend([sql.get(copied..span(&name[0]).start)?, " "]);
+            copied = span(&name[2]).start;
+        }
+    }
+    (copied > 0).then(|| shorter + &sql[copied..])
+}
+
 /// Replaces `nextval` and `currval` with the functions that take values which shard 0 has lent.
 pub fn with_lent_values(sql: &str) -> String {
     let spans: Vec<_> = tokens(sql)

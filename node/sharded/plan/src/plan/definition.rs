@@ -44,7 +44,9 @@ impl Statement {
     pub fn concurrent_index(&self) -> Option<ConcurrentIndex> {
         let NodeEnum::IndexStmt(index) = &self.node else { return None };
         let table = index.relation.as_ref().filter(|_| index.concurrent)?;
-        let parts = [&table.schemaname, &table.relname].into_iter().filter(|part| !part.is_empty());
+        let parts = [&table.catalogname, &table.schemaname, &table.relname]
+            .into_iter()
+            .filter(|part| !part.is_empty());
         Some(ConcurrentIndex {
             table: parts.map(|part| escape_identifier(part)).collect::<Vec<_>>().join("."),
             name: Some(index.idxname.clone()).filter(|name| !name.is_empty()),

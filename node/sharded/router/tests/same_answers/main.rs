@@ -36,6 +36,8 @@ mod parts;
 #[cfg(test)]
 mod pool;
 #[cfg(test)]
+mod qualified;
+#[cfg(test)]
 mod requests;
 #[cfg(test)]
 mod scopes;
@@ -141,10 +143,10 @@ async fn extended(client: &Client, sql: &str) -> Answer {
 }
 
 /// Returns all differences, not only the first.
-async fn compare(one: &Server, cluster: &Cluster, name: &str, with_extended: bool) -> Vec<String> {
+async fn compare(one: &Server, cluster: &Cluster, script: &str, with_extended: bool) -> Vec<String> {
     let (one, many) = (one.client("postgres").await, cluster.client().await);
     let mut wrong = Vec::new();
-    for line in file(name).lines() {
+    for line in script.lines() {
         let Some((kind @ ("=" | "!" | ">"), sql)) = line.split_once(' ') else { continue };
         let found = if with_extended { extended(&many, sql).await } else { simple(&many, sql).await };
         if kind == ">" {
@@ -179,6 +181,14 @@ async fn check(name: &str, with_extended: bool) {
 
 #[cfg(test)]
 async fn check_on(cluster: Cluster, name: &str, with_extended: bool) {
+    let one = with_schema(&cluster).await;
+    let wrong = compare(&one, &cluster, &file(name), with_extended).await;
+    assert!(wrong.is_empty(), "{} statements differ:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+/// Creates the tables, and returns one server with the same.
+#[cfg(test)]
+async fn with_schema(cluster: &Cluster) -> Server {
     let one = Server::start();
     let schema = file("schema.sql");
     one.client("postgres").await.batch_execute(&schema).await.unwrap();
@@ -186,8 +196,7 @@ async fn check_on(cluster: Cluster, name: &str, with_extended: bool) {
     for statement in schema.split(";\n").filter(|statement| !statement.trim().is_empty()) {
         client.batch_execute(statement).await.unwrap_or_else(|why| panic!("{statement}: {why:?}"));
     }
-    let wrong = compare(&one, &cluster, name, with_extended).await;
-    assert!(wrong.is_empty(), "{} statements differ:\n{}", wrong.len(), wrong.join("\n"));
+    one
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs queries of the system catalog so that they do not show the guards.
 
-use quartet_plan::{Action, Statement};
+use quartet_plan::{Action, Statement, without_database_of_catalogs};
 
 use super::prepared::Prepared;
 use super::response::without_position;
@@ -25,7 +25,14 @@ impl Executor<'_> {
 
     pub(super) async fn introspect(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let statement = execution.statement;
-        let text = guard::without_guards(statement);
+        let text = match without_database_of_catalogs(&statement.text) {
+            Some(text) => {
+                // PostgreSQL rejects the name of another database.
+                Box::pin(self.describe(execution.prepared)).await?;
+                guard::without_guards(&Statement { text, ..statement.clone() })
+            }
+            None => guard::without_guards(statement),
+        };
         let hiding = text.map(|text| {
             Prepared::new(Some(Statement { text, ..statement.clone() }), execution.prepared.types(), false)
         });
