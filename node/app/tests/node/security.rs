@@ -1,5 +1,7 @@
 //! SyncClusters and StorageClusters with `--tls` and `--tokens`.
 
+mod logins;
+
 use std::cell::Cell;
 
 use quartet_client::queue::Publish;

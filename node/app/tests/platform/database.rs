@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quartet_client::database::{Database, Mode, Settings, User};
+use quartet_security::logins::{UNKNOWN_NAME, WRONG_SECRET};
 use quartet_test_support::{free_port, random, until, until_true};
 use quartet_topology::client::{Access, TopologyClient};
 use serde_json::json;
@@ -55,6 +56,34 @@ async fn a_shard_fails_over_without_dns() {
     let rows = store.query(&store.routers[0], "SELECT id FROM data").await;
     let found: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
     assert!(store.acknowledged.iter().all(|id| found.contains(id)), "{found:?} of {:?}", store.acknowledged);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_router_counts_and_logs_refused_logins() {
+    let store = Store::start().await;
+    let router = &store.routers[0];
+    let http = quartet_client::http().build().unwrap();
+    let count = async || -> u64 {
+        let answer = http.get(format!("http://{}:{}/metrics", router.ip, store.network.http)).send().await;
+        let text = answer.unwrap().text().await.unwrap();
+        let value =
+            text.lines().find_map(|line| line.strip_prefix(r#"logins_refused_total{protocol="postgres"} "#));
+        value.unwrap().parse().unwrap()
+    };
+    let before = count().await;
+
+    for login in [["app", "private"], ["private", "secret"], ["private-too", "secret"]] {
+        store.attempt_as(login, router, "SELECT").await.unwrap_err();
+    }
+
+    assert_eq!(count().await, before + 3);
+    let log = router.process.output();
+    assert!(
+        log.lines()
+            .any(|line| ["address=127.", r#"user="app""#, WRONG_SECRET].iter().all(|it| line.contains(it)))
+    );
+    assert_eq!(log.matches(UNKNOWN_NAME).count(), 1);
+    assert!(!log.contains("private"));
 }
 
 impl Store {

@@ -6,6 +6,7 @@
 //! | [`Stream`] | a connection that may be encrypted |
 //! | [`MemberHttp`] | HTTP to other members |
 //! | [`certificate`] | creates and reads certificates |
+//! | [`logins`] | counts and logs refused logins |
 //! | [`resolver`] | finds other members, also while DNS fails |
 //! | [`namespace`] | keeps a copy of a cluster apart from the original |
 //!
@@ -15,6 +16,7 @@ pub mod certificate;
 mod configs;
 mod files;
 mod http;
+pub mod logins;
 pub mod namespace;
 mod postgres;
 pub mod resolver;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -13,6 +13,7 @@ use axum::{Json, Router};
 use quartet_client::about::{self, About, Description};
 use quartet_client::additions::{self, Additions};
 use quartet_client::security::Applied;
+use quartet_security::logins::{self, Protocol};
 use quartet_security::{Peer, Port, Security};
 
 use crate::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
@@ -53,33 +54,49 @@ async fn check(
     }
 }
 
-/// The answer to a request that may not pass the [`guard`].
+/// The answer to a request that may not pass the [`guard`]. Records a refused login.
 pub fn refusal(security: &Security, audience: Audience, request: &Request) -> Option<Response> {
     let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
     let forbidden = |code, why| Refusal::new(StatusCode::FORBIDDEN, code, why, false).into_response();
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let record = |protocol, cause| logins::record_refusal(protocol, client_address(request), None, cause);
     match audience {
         Audience::Members => (!security.admits(peer, Port::Members))
             .then(|| forbidden("tls_required", "this needs TLS with the certificate of a member")),
         Audience::S3 => (!security.admits(peer, Port::Clients)).then(|| {
+            record(Protocol::S3, logins::NO_TLS);
             let body = format!("<Error><Code>AccessDenied</Code><Message>{PLAIN}</Message></Error>");
             // A client that waits for "100 Continue" has not sent its body.
             let headers = [(header::CONTENT_TYPE, "application/xml"), (header::CONNECTION, "close")];
             (StatusCode::FORBIDDEN, headers, body).into_response()
         }),
         Audience::Clients if reads && OPEN.contains(&request.uri().path()) => None,
-        Audience::Clients if !security.admits(peer, Port::Clients) => Some(forbidden("tls_required", PLAIN)),
+        Audience::Clients if !security.admits(peer, Port::Clients) => {
+            record(Protocol::Http, logins::NO_TLS);
+            Some(forbidden("tls_required", PLAIN))
+        }
         Audience::Clients => {
             let state = Some(security.now()).filter(|state| state.needs_token())?;
             match token::bearer(request.headers().get(header::AUTHORIZATION)).map(|given| state.token(given))
             {
-                None => Some(unauthorized("the header \"Authorization: Bearer TOKEN\" is required")),
-                Some(None) => Some(unauthorized("the token is wrong")),
+                None => {
+                    record(Protocol::Http, logins::NO_CREDENTIALS);
+                    Some(unauthorized("the header \"Authorization: Bearer TOKEN\" is required"))
+                }
+                Some(None) => {
+                    record(Protocol::Http, logins::WRONG_SECRET);
+                    Some(unauthorized("the token is wrong"))
+                }
                 Some(Some(token)) => (token.read_only && !reads)
                     .then(|| forbidden("read_only", "this token is read-only: it allows GET and HEAD")),
             }
         }
     }
+}
+
+/// None if the request has not come through a [`Server`].
+pub fn client_address(request: &Request) -> Option<SocketAddr> {
+    request.extensions().get::<ConnectInfo<SocketAddr>>().map(|from| from.0)
 }
 
 fn unauthorized(why: &str) -> Response {

@@ -5,11 +5,13 @@ use std::fmt;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quartet_input::text::in_url;
-use quartet_security::Security;
+use quartet_security::{Security, logins};
 
 use crate::Refusal;
 
@@ -29,6 +31,15 @@ fn text(registries: &[&Registry]) -> Result<String, fmt::Error> {
     }
     encode_eof(&mut text)?;
     Ok(text)
+}
+
+/// Each protocol has a series from the start, so that its first refusal is an increase.
+pub fn register_logins(registry: &mut Registry) {
+    let refused = Family::<[(&'static str, &'static str); 1], Counter>::default();
+    for (protocol, count) in logins::refusal_counts() {
+        refused.get_or_create(&[("protocol", protocol)]).inc_by(count);
+    }
+    registry.register("logins_refused", "Logins of clients that were refused", refused);
 }
 
 /// Adds nothing without TLS.

@@ -62,6 +62,7 @@ impl Metrics {
         register_size(&mut now, report);
         register_counters(&mut now, counted);
         register_process(&mut now);
+        metrics::register_logins(&mut now);
         metrics::register_tls(&mut now, security);
         metrics::answer(&[&now])
     }

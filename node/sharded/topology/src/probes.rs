@@ -24,6 +24,7 @@ pub async fn serve_probes_with(address: SocketAddr, register: MoreMetrics) -> Re
     let answer = async move || {
         let mut registry = Registry::default();
         register(&mut registry);
+        metrics::register_logins(&mut registry);
         metrics::answer(&[&registry])
     };
     let listener = Bounded::bind(address, OPERATORS_CONNECTIONS_MAX).await?;

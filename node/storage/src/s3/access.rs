@@ -228,7 +228,7 @@ pub(super) fn check_bucket(key: &S3Key, bucket: &str) -> S3Result {
 #[async_trait]
 impl S3Auth for Api {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        Ok(self.key_with_id(access_key)?.secret_access_key.into())
+        Ok(self.claimed_key(access_key)?.secret_access_key.into())
     }
 }
 
@@ -246,6 +246,7 @@ impl S3Access for Api {
         }
         let verified = request.extensions_mut().get::<Verified>().and_then(|it| it.credentials.clone());
         let key = self.key(request.credentials().or(verified.as_ref()))?;
+        self.signature.pass();
         let operation = request.s3_op().name().to_owned();
         self.check_started().await?;
         self.check_style(request, &host, &key).await?;

@@ -19,6 +19,7 @@ mod host;
 mod lenient;
 mod lifecycle;
 mod list;
+mod login;
 mod multipart;
 mod operations;
 mod outline;
@@ -41,8 +42,9 @@ use axum::routing::any;
 pub(crate) use expiry::keep_expiring;
 use host::Host;
 pub use host::check_s3_domains;
+use login::SignatureCheck;
 use quartet_client::storage::s3::{S3Hosts, S3Public, S3Settings};
-use quartet_serve::access::{Audience, guard};
+use quartet_serve::access::{Audience, client_address, guard};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::{HttpResponse, S3Error, S3Result, s3_error};
@@ -72,6 +74,8 @@ struct Api {
     exposure: Arc<Exposure>,
     /// This copy serves a request without a signature.
     is_anonymous: bool,
+    /// Shared by the copies that serve one request.
+    signature: Arc<SignatureCheck>,
 }
 
 /// Extension of a request: its operation, once that and its bucket are known.
@@ -80,8 +84,13 @@ struct Operation(Arc<OnceLock<String>>);
 
 pub(crate) fn router(storage: Arc<Storage>, S3 { settings, .. }: S3, exposure: Exposure) -> Router {
     let security = storage.settings.member.security.clone();
-    let api =
-        Api { storage, settings: Arc::new(settings), exposure: Arc::new(exposure), is_anonymous: false };
+    let api = Api {
+        storage,
+        settings: Arc::new(settings),
+        exposure: Arc::new(exposure),
+        is_anonymous: false,
+        signature: Arc::default(),
+    };
     let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
     guard(routes.with_state(Arc::new(api)), &security, Audience::S3)
         .layer(axum::middleware::map_response(answer::identified))
@@ -140,19 +149,27 @@ impl Api {
         if request.method() == Method::OPTIONS {
             return Ok(self.preflight(cors).await?.map(|_| s3s::Body::empty()));
         }
-        let mut response = self.call(host, request).await.unwrap_or_else(error_response);
+
+        let address = client_address(&request);
+        let signature = Arc::<SignatureCheck>::default();
+        let api = Self { signature: Arc::clone(&signature), ..self.clone() };
+        let mut response = api.answer(host, request).await.unwrap_or_else(error_response);
+        if response.status() == StatusCode::FORBIDDEN {
+            signature.record_forbidden(address);
+        }
+
         response.headers_mut().extend(self.cors_headers(cors).await.unwrap_or_default());
         Ok(response)
     }
 
-    async fn call(&self, host: Host, mut request: Request) -> S3Result<HttpResponse> {
+    async fn answer(self, host: Host, mut request: Request) -> S3Result<HttpResponse> {
         if form::is_form(&request) {
             return Box::pin(self.post(host, request)).await;
         }
         request.extensions_mut().insert(host.clone());
         let has_odd_headers = lenient::prepare(&mut request);
         let (request, is_signed) = gate::admit(request)?;
-        let api = Self { is_anonymous: !is_signed, ..self.clone() };
+        let api = Self { is_anonymous: !is_signed, ..self };
         let mut service = api.service(host);
         if has_odd_headers {
             service.set_route(api);

@@ -85,6 +85,7 @@ impl Api {
             }
             fields.complete(&bucket, field.file_name().unwrap_or_default())?;
             let key = self.signer(&fields)?;
+            self.signature.pass();
             let sizes = conditions::check(&fields, Timestamp::now())?;
             check_bucket(&key, &bucket)?;
             if key.read_only {
@@ -102,7 +103,7 @@ impl Api {
         let policy =
             fields.get("policy").ok_or_else(|| s3_error!(AccessDenied, "the form has no signed policy"))?;
         let (key, given, expected) = if let Some(id) = fields.get("awsaccesskeyid") {
-            let key = self.key_with_id(id)?;
+            let key = self.claimed_key(id)?;
             let mac = Hmac::<sha1::Sha1>::new_from_slice(key.secret_access_key.as_bytes());
             let mac = mac.map_err(|_| s3_error!(InternalError))?.chain_update(policy);
             (key, fields.required("signature")?, BASE64_STANDARD.encode(mac.finalize().into_bytes()))
@@ -115,7 +116,7 @@ impl Api {
                     "x-amz-algorithm must be {ALGORITHM}, and x-amz-credential KEY/DATE/REGION/s3/aws4_request"
                 ));
             }
-            let key = self.key_with_id(id)?;
+            let key = self.claimed_key(id)?;
             let expected = sign_text(&key.secret_access_key, scope, policy);
             (key, fields.required("x-amz-signature")?, expected)
         };

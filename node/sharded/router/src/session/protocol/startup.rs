@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use quartet_pgwire::{
     Backend, Frame, Frontend, NO_ENCRYPTION, Reader, SqlError, SqlState, authentication, put_text,
 };
 use quartet_security::Port;
+use quartet_security::logins::{self, Protocol};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -38,6 +40,12 @@ const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
 
+/// What may be logged about a client whose login is refused.
+struct Applicant {
+    address: Option<SocketAddr>,
+    known_user: Option<String>,
+}
+
 /// Returns `None` after a cancel request or a change stream, or if the client was rejected.
 pub(super) async fn start_session(
     router: Arc<Shared>,
@@ -46,15 +54,21 @@ pub(super) async fn start_session(
     has_slot: bool,
 ) -> io::Result<Option<Session>> {
     keep_alive(&stream)?;
+    let mut applicant = Applicant { address: stream.peer_addr().ok(), known_user: None };
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let accepted = timeout(LOGIN_TIMEOUT, router.shards.topology.security.accept_postgres(stream));
     let mut client = Client::new(accepted.await.map_err(timed_out)??);
-    let mut credentials =
-        match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(timed_out)? {
-            Ok(Some(credentials)) => credentials,
-            Ok(None) => return Ok(None),
-            Err(error) => return client.refuse(error).await,
-        };
+    let mut credentials = match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot, &mut applicant))
+        .await
+        .map_err(timed_out)?
+    {
+        Ok(Some(credentials)) => credentials,
+        Ok(None) => return Ok(None),
+        Err(error) => {
+            applicant.record_refusal(&error);
+            return client.refuse(error).await;
+        }
+    };
     client.frames.lock().await.trust();
 
     let database = credentials.options.iter().find(|(name, _)| name == "database").map(|(_, name)| name);
@@ -74,7 +88,12 @@ pub(super) async fn start_session(
     let handle = router.sessions.register(&credentials.user);
     let context = Arc::new(Context { router, direct, credentials, database, handle });
     if replication::mode(&context.credentials).is_some() {
-        return match Box::pin(replication::serve(&context, &mut client)).await {
+        let stream = async {
+            let primary =
+                replication::connect(&context).await.inspect_err(|error| applicant.record_refusal(error))?;
+            replication::serve(&context, &mut client, primary).await
+        };
+        return match Box::pin(stream).await {
             Ok(()) => Ok(None),
             Err(error) => client.refuse(error).await,
         };
@@ -96,7 +115,37 @@ pub(super) async fn start_session(
     };
     match session.open().await {
         Ok(()) => Ok(Some(session)),
-        Err(error) => session.client.refuse(error).await,
+        Err(error) => {
+            applicant.record_refusal(&error);
+            session.client.refuse(error).await
+        }
+    }
+}
+
+impl Applicant {
+    /// The error's message is not logged, because it can repeat what the client has sent.
+    fn record_refusal(&self, error: &QueryError) {
+        // The client has left. For example, psql does so to ask for the password.
+        if matches!(error, QueryError::Client(_)) {
+            return;
+        }
+
+        let cause = match error.code() {
+            SqlState::INVALID_PASSWORD if self.known_user.is_none() => logins::UNKNOWN_NAME,
+            SqlState::INVALID_PASSWORD => logins::WRONG_SECRET,
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION if self.known_user.is_none() => {
+                "TLS or the user's name is missing"
+            }
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION | SqlState::INSUFFICIENT_PRIVILEGE => {
+                "permission denied"
+            }
+            SqlState::INVALID_CATALOG_NAME => "the database does not exist",
+            SqlState::TOO_MANY_CONNECTIONS => "too many connections",
+            SqlState::CANNOT_CONNECT_NOW | SqlState::CONNECTION_FAILURE => "the database is not available",
+            SqlState::PROTOCOL_VIOLATION => "the client does not follow the protocol",
+            _ => "the session cannot be started; the client has received the error",
+        };
+        logins::record_refusal(Protocol::Postgres, self.address, self.known_user.as_deref(), cause);
     }
 }
 
@@ -143,7 +192,12 @@ impl Session {
 }
 
 impl Client {
-    async fn log_in(&mut self, router: &Shared, has_slot: bool) -> Result<Option<Credentials>, QueryError> {
+    async fn log_in(
+        &mut self,
+        router: &Shared,
+        has_slot: bool,
+        applicant: &mut Applicant,
+    ) -> Result<Option<Credentials>, QueryError> {
         let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
         let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
 
@@ -172,6 +226,7 @@ impl Client {
         // The directory also contains the passwords of internal users.
         let listed = router.shards.users.special()?.contains_key(&user)
             || router.shards.settings.borrow().users.contains(&user);
+        applicant.known_user = listed.then(|| user.clone());
         let password = self.authenticate(router, &user, listed).await?;
 
         let rights = router.shards.users.access(&user)?;

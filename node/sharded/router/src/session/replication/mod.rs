@@ -22,8 +22,11 @@ pub(super) fn mode(login: &Credentials) -> Option<&str> {
 }
 
 /// Serves an authenticated client until one side closes the connection.
-pub(super) async fn serve(context: &Context, client: &mut Client) -> Result<(), QueryError> {
-    let mut primary = connect(context).await?;
+pub(super) async fn serve(
+    context: &Context,
+    client: &mut Client,
+    mut primary: Instance,
+) -> Result<(), QueryError> {
     client.report(&primary.parameters);
     Backend::KeyData.write_with(&mut client.out, |out| {
         out.put_u32(context.handle.key.0);
@@ -95,7 +98,8 @@ impl Relay {
     }
 }
 
-async fn connect(context: &Context) -> Result<Instance, QueryError> {
+/// Checks that the client may read a change stream, and connects to the primary.
+pub(super) async fn connect(context: &Context) -> Result<Instance, QueryError> {
     let shards = &context.router.shards;
     let mut login = context.credentials.clone();
     if !shards.users.access(&login.user)?.is_some_and(|rights| rights.replication) {

@@ -78,10 +78,11 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             // A pool may open a connection long before it sends something.
             stream.peek(&mut [0]).await?;
         }
+        let address = stream.peer_addr().ok();
         let stream = timeout(CLIENT_TIMEOUT, security.accept(stream, Port::Clients)).await??;
 
         let share = service.transit.share();
-        let session = Session::new(Arc::clone(&service), security, stream.peer, id);
+        let session = Session::new(Arc::clone(&service), security, stream.peer, address, id);
         let (reader, writer) = stream.split();
         Connection {
             reader,

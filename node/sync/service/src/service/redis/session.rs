@@ -9,6 +9,7 @@ mod local;
 mod multi;
 mod short_ways;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -35,6 +36,7 @@ pub(super) struct Session {
     service: Arc<Service>,
     security: Security,
     peer: Peer,
+    address: Option<SocketAddr>,
     id: i64,
     login: Option<Login>,
     access: Access,
@@ -65,12 +67,19 @@ enum Origin {
 }
 
 impl Session {
-    pub(super) fn new(service: Arc<Service>, security: Security, peer: Peer, id: i64) -> Self {
+    pub(super) fn new(
+        service: Arc<Service>,
+        security: Security,
+        peer: Peer,
+        address: Option<SocketAddr>,
+        id: i64,
+    ) -> Self {
         Self {
             scripts: Scripts::new(Arc::clone(&service)),
             service,
             security,
             peer,
+            address,
             id,
             login: None,
             access: Access::NeedsToken,
@@ -95,6 +104,9 @@ impl Session {
         let command = match self.allowed(&arguments) {
             Ok(command) => command,
             Err(error) => {
+                if !self.is_logged_in() {
+                    self.record_refused_login(self.login.as_ref());
+                }
                 self.record_refusal(&arguments, &error);
                 return Some(error);
             }

@@ -1,12 +1,15 @@
 //! Checks AWS Signature Version 4. The access key is the name of a token, and the secret is the token.
 
+use std::net::SocketAddr;
+
 use axum::http::{HeaderMap, Uri};
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use quartet_client::security::Token;
 use quartet_client::signature::{ALGORITHM, signature};
-use quartet_security::Security;
+use quartet_security::logins::{self, Protocol};
+use quartet_security::{Peer, Port, Security};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -44,9 +47,13 @@ impl<'a> Authorization<'a> {
 /// None if the cluster has no `auth`. Checks all that does not need the body.
 pub(super) fn signer<'a>(
     security: &Security,
+    peer: Peer,
     authorization: Option<&'a Authorization<'a>>,
     headers: &'a HeaderMap,
 ) -> Result<Option<Signer<'a>>, SqsError> {
+    if !security.admits(peer, Port::Clients) {
+        return Err(Code::InvalidSecurity.because("this cluster requires TLS; use https://"));
+    }
     let state = security.now();
     if !state.needs_token() {
         return Ok(None);
@@ -74,6 +81,25 @@ pub(super) fn signer<'a>(
             .because("X-Amz-Date: differs from the member's clock by more than 15 minutes"));
     }
     Ok(Some(Signer { token: token.clone(), authorization, time }))
+}
+
+/// `error` is from [`signer`] or [`Signer::verify`].
+pub(super) fn record_refusal(
+    security: &Security,
+    address: Option<SocketAddr>,
+    authorization: Option<&Authorization<'_>>,
+    error: &SqsError,
+) {
+    let cause = match error.code {
+        Code::InvalidSecurity => logins::NO_TLS,
+        Code::MissingAuthenticationToken => logins::NO_CREDENTIALS,
+        Code::InvalidClientTokenId => logins::UNKNOWN_NAME,
+        Code::RequestExpired => "the signature has expired, or a clock is wrong",
+        _ => logins::WRONG_SECRET,
+    };
+    let key = authorization.map(|authorization| authorization.key);
+    let known = key.filter(|key| security.now().token_named(key).is_some());
+    logins::record_refusal(Protocol::Sqs, address, known, cause);
 }
 
 impl Signer<'_> {

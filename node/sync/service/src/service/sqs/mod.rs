@@ -22,7 +22,8 @@ use axum::routing::post;
 use axum::{Extension, Router};
 use quartet_queue::declared::{self, Declaration};
 use quartet_queue::{answer as reply, query};
-use quartet_security::{Peer, Port, Security};
+use quartet_security::{Peer, Security};
+use quartet_serve::access::client_address;
 use quartet_serve::body;
 use serde_json::Value;
 
@@ -80,19 +81,18 @@ async fn answer(
     request: Request,
 ) -> Result<Value, SqsError> {
     let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
-    if !security.admits(peer, Port::Clients) {
-        return Err(Code::InvalidSecurity.because("this cluster requires TLS; use https://"));
-    }
+    let address = client_address(&request);
     let (uri, headers) = (request.uri().clone(), request.headers().clone());
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let authorization = text("authorization").and_then(Authorization::parse);
+    let record = |error: &SqsError| access::record_refusal(security, address, authorization.as_ref(), error);
     // Before the body, so that strangers use no memory.
-    let signer = access::signer(security, authorization.as_ref(), &headers)?;
+    let signer = access::signer(security, peer, authorization.as_ref(), &headers).inspect_err(record)?;
     let body = share.receive(request.into_body(), REQUEST_BYTES_MAX).await?;
     let action =
         text("x-amz-target").and_then(|target| target.strip_prefix("AmazonSQS.")).unwrap_or_default();
     if let Some(signer) = signer {
-        signer.verify(&uri, &headers, &body)?;
+        signer.verify(&uri, &headers, &body).inspect_err(record)?;
         if signer.token.read_only && !READS.contains(&action) {
             return Err(Code::AccessDenied
                 .because(format!("this token is read-only: it allows {}", READS.join(", "))));

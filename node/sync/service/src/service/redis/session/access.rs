@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quartet_redis::Reply;
 use quartet_redis::command::{Command, Kind};
 use quartet_security::Port;
+use quartet_security::logins::{self, Protocol};
 
 use super::Session;
 use crate::service::redis::cache::skipped;
@@ -46,6 +47,20 @@ impl Session {
             state.token(token).filter(|token| user == "default" || *user == token.name)
         });
         token.map_or(Access::NeedsToken, |token| if token.read_only { Access::Read } else { Access::Write })
+    }
+
+    pub(super) fn record_refused_login(&self, login: Option<&Login>) {
+        let state = self.security.now();
+        let name = login.and_then(|login| str::from_utf8(&login.user).ok());
+        let known = name.filter(|name| state.token_named(name).is_some());
+
+        let cause = match login {
+            _ if self.access == Access::NeedsTls => logins::NO_TLS,
+            None => logins::NO_CREDENTIALS,
+            Some(login) if known.is_none() && login.user != "default" => logins::UNKNOWN_NAME,
+            Some(_) => logins::WRONG_SECRET,
+        };
+        logins::record_refusal(Protocol::Redis, self.address, known, cause);
     }
 
     /// The command that the arguments name, or the error that refuses it.

@@ -45,6 +45,7 @@ impl Session {
         let login = Login { user: user.clone(), token: token.clone() };
         let access = self.access_with(Some(&login));
         if access < Access::Read || user.len().max(token.len()) > NAME_BYTES_MAX {
+            self.record_refused_login(Some(&login));
             return Err(Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into()));
         }
         (self.login, self.access) = (Some(login), access);
@@ -67,6 +68,7 @@ impl Session {
             };
         }
         if !self.is_logged_in() {
+            self.record_refused_login(self.login.as_ref());
             return Err(no_auth());
         }
         self.is_resp3 = is_resp3;
