@@ -17,7 +17,7 @@ use crate::wait::until;
 
 const SOON: Duration = Duration::from_mins(2);
 /// Names of the ports with `/metrics`.
-const PORTS: [&str; 2] = ["http", "checks"];
+pub(super) const PORTS: [&str; 2] = ["http", "checks"];
 /// Operators of PromQL.
 const WORDS: [&str; 4] = ["and", "or", "unless", "bool"];
 /// The group of alerts for several kinds, and a kind that exports its metrics. Its scenario must use TLS.
@@ -60,7 +60,9 @@ fn named(paths: &Paths, kind: &str) -> Result<BTreeSet<String>> {
     for document in groups.filter(ours).chain([&dashboard]) {
         collect_queries(document, &mut queries);
     }
-    Ok(queries.into_iter().flat_map(metrics).collect())
+    // The alerts of a kind also ask the operator whether an outage is planned.
+    let is_own = |metric: &String| kind == "operator" || !metric.starts_with("quartet_");
+    Ok(queries.into_iter().flat_map(metrics).filter(is_own).collect())
 }
 
 fn collect_queries<'a>(value: &'a Value, queries: &mut Vec<&'a str>) {
@@ -76,8 +78,9 @@ fn collect_queries<'a>(value: &'a Value, queries: &mut Vec<&'a str>) {
 
 /// The metrics in a PromQL query: all words except functions, labels and operators.
 fn metrics(query: &str) -> BTreeSet<String> {
-    let mut query = query.to_owned();
-    for (open, close) in [("{", "}"), ("[", "]"), (" by (", ")")] {
+    // Every second part is a string.
+    let mut query: String = query.split('"').step_by(2).collect();
+    for (open, close) in [("{", "}"), ("[", "]"), (" by (", ")"), (" on (", ")")] {
         while let Some(from) = query.find(open) {
             let to = query[from..].find(close).map_or(query.len(), |length| from + length + close.len());
             query.replace_range(from..to, "");
@@ -126,6 +129,8 @@ mod tests {
                 vec!["a_total", "b"],
             ),
             ("count by (x) (raft_role) unless count by (x) (raft_role == bool 2)", vec!["raft_role"]),
+            (r#"a unless on (x, y) label_replace(b, "x", "$1", "z", "(.+)")"#, vec!["a", "b"]),
+            ("a > on (x) group_left () 60 + 1.25 * b", vec!["a", "b"]),
             ("rate(a_ns_total[$__rate_interval]) / 1e9", vec!["a_ns_total"]),
         ] {
             assert_eq!(metrics(query).into_iter().collect::<Vec<_>>(), expected, "{query}");

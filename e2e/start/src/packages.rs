@@ -38,7 +38,7 @@ pub const GALERA: &[Program] = &[
 /// MariaDB's own tests, whose DDL is replayed on a GaleraCluster.
 pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];
 /// For the tests of the chart's alerts.
-pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus")];
+pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus"), ("prometheus", "prometheus")];
 /// The packages for the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
@@ -84,7 +84,7 @@ pub const SERVER_TESTS: &[&[Program]] = &[
     PROMETHEUS,
 ];
 /// All that scenarios outside of the default run install.
-pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS];
+pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS, PROMETHEUS];
 
 /// The packages that would be installed.
 pub fn installable(programs: &[Program]) -> Vec<&'static str> {

@@ -1,5 +1,6 @@
 //! What clusters of other people need: their user IDs, Services and zones, their outages, their routine, and upgrades.
 
+mod alerts;
 mod all_kinds;
 mod clients;
 mod outages;
@@ -33,6 +34,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "members are spread over hosts without zones, and over zones of different sizes";
     "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):
         "all kinds get TLS and a new CA under load; then a capture of transfers has no data, and plain clients are refused";
+    "managed-alerts" = alerts::run, exclusive, within_mins(30), never_in_turn:
+        "Prometheus with the chart's rules: no alert in routine operations, a critical one for each kind's total outage, and none after its deletion";
     "outages-sync" = outages::run::<clients::Messages>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a SyncCluster serves without the operator, DNS and the API server, also when a member restarts";
     "outages-storage" = outages::run::<clients::Files>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
