@@ -96,6 +96,14 @@ pub(super) fn django(database: &Database) {
     assert_result(django, "[('a', 15), ('c', 5)] 1 editors");
 }
 
+/// Its incremental models run twice. The program runs only on PostgreSQL.
+pub(super) fn dbt(database: &Database) {
+    let project = tempfile::tempdir().unwrap();
+    let mut dbt = database.command(python(&folder("dbt")));
+    dbt.arg(folder("dbt/main.py")).current_dir(&project);
+    assert_result(dbt, "36 16 46 23");
+}
+
 pub(super) fn knex(database: &Database) {
     assert_result(database.node("knex", "main.js"), "ada 30 bob 10 20 1");
 }

@@ -35,6 +35,11 @@ fn django() {
 }
 
 #[test]
+fn dbt() {
+    check("dbt", "all_visits", programs::dbt);
+}
+
+#[test]
 fn knex() {
     check("knex", "post", programs::knex);
 }

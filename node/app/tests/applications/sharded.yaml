@@ -5,6 +5,7 @@ spec:
   shards: 2
   replicasPerShard: 0
   databases:
+    - {name: dbt}
     - {name: django}
     - {name: flyway}
     - {name: flyway_clean, extensions: [earthdistance, citext]}
@@ -13,6 +14,7 @@ spec:
     - {name: knex_cancel}
     - {name: spring_batch}
   users:
+    - {name: dbt, database: dbt}
     - {name: django, database: django}
     - {name: flyway, database: flyway}
     - {name: flyway_clean, database: flyway_clean}
@@ -21,6 +23,8 @@ spec:
     - {name: knex_cancel, database: knex_cancel}
     - {name: spring_batch, database: spring_batch}
   sharding:
+    - {table: visit, column: id, hash: {}}
+    - {table: all_visits, column: id, hash: {}}
     - {table: polls_choice, column: id, hash: {}}
     - {table: account, column: id, hash: {}}
     - {table: place, column: id, hash: {}}
