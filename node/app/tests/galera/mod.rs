@@ -29,6 +29,7 @@ mod transfers;
 #[cfg(feature = "long")]
 mod upgrade;
 mod votes;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -86,12 +86,22 @@ extern struct { uint32_t domain, server; uint64_t unused[9], seqno, committed; }
 #define RTLD_NEXT ((void *)-1)
 enum { RTLD_DL_SYMENT = 1, EINTR = 4, EINVAL = 22, AF_UNIX = 1, SOCK_STREAM = 1, POLLIN = 1, SIGKILL = 9 };
 enum { O_WRONLY = 1, O_CREAT = 0100, O_CLOEXEC = 02000000 };
+enum { FUTEX_WAIT_PRIVATE = 128, FUTEX_WAKE_PRIVATE = 129 };
+#if defined(__x86_64__)
+enum { SYS_FUTEX = 202 };
+#elif defined(__aarch64__)
+enum { SYS_FUTEX = 98 };
+#else
+#error "Add this architecture's number of the system call futex."
+#endif
+typedef struct { long seconds, nanoseconds; } Duration;
 typedef struct { uint16_t family; char path[108]; } Address;
 typedef struct { int file; short wanted, found; } Poll;
 typedef struct { uint64_t unused[8]; } Mutex;
 typedef struct { uint64_t unused[2], size; } Symbol;
 int access(const char *, int), open(const char *, int, ...), fsync(int), close(int), unlink(const char *);
-int socket(int, int, int), connect(int, const Address *, unsigned), poll(Poll *, size_t, int), usleep(unsigned);
+int socket(int, int, int), connect(int, const Address *, unsigned), poll(Poll *, size_t, int);
+long syscall(long, ...);
 long read(int, void *, size_t), write(int, const void *, size_t), pwrite(int, const void *, size_t, long);
 int pthread_mutex_lock(Mutex *), pthread_mutex_unlock(Mutex *);
 void *dlsym(void *, const char *);
@@ -192,7 +202,7 @@ void stop_server(const char *why) {
     raise(SIGKILL);
 }
 
-// A slot has a statement's seqno, negated if it has failed. One further slot is 1 while this member is paused.
+// A slot has a statement's seqno, negated if it has failed. One further slot is 1 while this member pauses.
 static void record(int64_t slot, int64_t value) {
     if (pwrite(records, &value, sizeof value, slot * sizeof value) != sizeof value) stop_server("cannot record the result of DDL");
 }
@@ -255,6 +265,8 @@ static int commit_order_leave(void *provider, const void *handle, const Position
 }
 
 static int64_t pause_applying(void *provider) {
+    // Galera first waits for the appliers, which the lock of the pausing session can block.
+    record(SLOTS, 1);
     int64_t seqno = galera.pause(provider);
     record(SLOTS, seqno >= 0);
     return seqno;
@@ -273,6 +285,13 @@ static void begin_statement(const Position *position, Buffer events) {
     require_full_copy();
 }
 
+// Sleeps until the next decision or the timeout, unless `wanted` statements are decided. The futex is the counter's low half.
+// A condition variable would be fragile: glibc has two versions of it, and this library is linked without versions.
+static void await_decision(uint64_t wanted, const Duration *timeout) {
+    uint64_t seen = decided;
+    if (seen < wanted) syscall(SYS_FUTEX, &decided, FUTEX_WAIT_PRIVATE, (uint32_t)seen, timeout);
+}
+
 // Waits outside of Galera's commit order, because a member cannot vote inside it. After an error, Galera itself waits
 // for the vote.
 static int to_execute_end(void *provider, uint64_t connection, const Buffer *error) {
@@ -288,23 +307,30 @@ static int to_execute_end(void *provider, uint64_t connection, const Buffer *err
     if (!has_failed && !is_acknowledged(CONFIRM, &own.position, NULL, 0))
         stop_server("most members have not applied a DDL statement, so this one needs a full copy");
 
-    while (decided + 1 < number) usleep(1000);
+    while (decided + 1 < number) await_decision(number - 1, NULL);
     pthread_mutex_lock(&counters);
     decided = number;
     if (number == begun && !local_changes) unlink(UNCONFIRMED);
     pthread_mutex_unlock(&counters);
+    syscall(SYS_FUTEX, &decided, FUTEX_WAKE_PRIVATE, INT32_MAX);
     return status;
 }
 
 // Rows must not reach members that may have other columns. An aborted transaction sends nothing, and must free its locks.
+// An abort wakes nobody here. The first checks for one come sooner, because a short statement may wait for those locks.
 static int append_data(void *provider, void *handle, const Buffer *data, size_t count, int type, bool copy) {
-    for (uint64_t earlier = begun, delay_us = 500; decided < earlier; delay_us += delay_us < 20000 ? 500 : 0) {
+    enum { DELAY_MIN_NS = 500000, DELAY_MAX_NS = 250000000 };
+    Duration delay = {.nanoseconds = DELAY_MIN_NS};
+    for (uint64_t earlier = begun; decided < earlier;) {
         Session *session = _current_thd();
         wsrep_thd_LOCK(session);
         bool must_wait = wsrep_thd_is_local(session) && !wsrep_thd_is_aborting(session);
         wsrep_thd_UNLOCK(session);
         if (!must_wait) break;
-        usleep(delay_us);
+
+        await_decision(earlier, &delay);
+        delay.nanoseconds += delay.nanoseconds / 2;
+        if (delay.nanoseconds > DELAY_MAX_NS) delay.nanoseconds = DELAY_MAX_NS;
     }
     return galera.append_data(provider, handle, data, count, type, copy);
 }

@@ -24,6 +24,7 @@ pub(crate) const UNCONFIRMED: &str = "quartet-unconfirmed";
 pub(super) const PATH: &str = "/applied";
 /// See `record` in `provider.c`.
 const SLOTS: u64 = 4096;
+const PAUSE_SLOT: u64 = SLOTS;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -98,14 +99,11 @@ impl Unreplicated {
                 Applied::NotYet
             });
         };
-        let (slot, mut bytes) = (if seqno == 0 { SLOTS } else { seqno % SLOTS }, [0; 8]);
-        let file = File::open(self.options.run_dir.join(format!("{SOCKET}.applied")));
-        match file.and_then(|file| file.read_exact_at(&mut bytes, 8 * slot)) {
+        let recorded = match self.read_slot(if seqno == 0 { PAUSE_SLOT } else { seqno % SLOTS }) {
             // Plain Galera records nothing.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             read => read?,
-        }
-        let recorded = i64::from_le_bytes(bytes);
+        };
         Ok(match (recorded.unsigned_abs() == seqno, recorded >= 0) {
             (true, true) => Applied::Yes,
             _ if seqno == 0 || position.seqno < seqno => Applied::NotYet,
@@ -113,6 +111,18 @@ impl Unreplicated {
             // The statement came with a full copy.
             (false, _) => Applied::Yes,
         })
+    }
+
+    /// Whether a global read lock, a backup or a full copy pauses the server. Fails with plain Galera.
+    pub(super) fn is_paused(&self) -> io::Result<bool> {
+        Ok(self.read_slot(PAUSE_SLOT)? != 0)
+    }
+
+    fn read_slot(&self, slot: u64) -> io::Result<i64> {
+        let file = File::open(self.options.run_dir.join(format!("{SOCKET}.applied")))?;
+        let mut bytes = [0; 8];
+        file.read_exact_at(&mut bytes, 8 * slot)?;
+        Ok(i64::from_le_bytes(bytes))
     }
 }
 

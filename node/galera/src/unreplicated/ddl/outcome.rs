@@ -9,7 +9,8 @@
 //! | has succeeded, or has failed and may have had an effect | run it |
 //! | is still being checked, or still runs and has a time limit | ask again |
 //! | still runs, without a time limit | run it at the same time |
-//! | has not reached `Begin`, because the origin lags behind | run it, although the origin may yet refuse it |
+//! | has not reached `Begin`, because the origin still applies earlier writes | ask again |
+//! | has not reached `Begin`, and the origin is paused, cut off or waits for a vote | run it, although it may yet fail there |
 //!
 //! They also run it if the origin does not answer.
 //!
@@ -30,10 +31,11 @@ use uuid::Uuid;
 use super::statement::Statement;
 use super::write_set::WriteSet;
 use crate::server::sql::{SqlError, disconnect, within};
-use crate::unreplicated::{READ_TIMEOUT, Unreplicated, votes};
+use crate::server::status::Status;
+use crate::unreplicated::{READ_TIMEOUT, TICK, Unreplicated, votes};
 
 pub(crate) const PATH: &str = "/outcome";
-/// How long the other members wait for the origin. A long statement blocks all writes for this much longer.
+/// How long the other members wait for a statement that has begun. A long statement blocks all writes for this much longer.
 const HEAD_START: Duration = Duration::from_secs(5);
 /// How many errors the origin keeps for members that lag behind. They run a statement whose error is forgotten.
 const ERRORS_MAX: usize = 1024;
@@ -65,9 +67,9 @@ pub(crate) struct StatementId {
 pub(crate) enum Outcome {
     /// This member is not its origin.
     NotMine,
-    /// It has succeeded, may have had an effect, still runs without a time limit, or has not begun.
+    /// It has succeeded, may have had an effect, still runs without a time limit, or cannot begin.
     Run,
-    /// It is still running, and may yet be refused or reach its time limit.
+    /// It has not had its head start, or may yet be refused or reach its time limit.
     AskAgain,
     /// It has failed without an effect. This is the error as Galera's vote has it.
     Skip(Vec<u8>),
@@ -87,9 +89,15 @@ struct Progress {
     last_ended: Option<StatementId>,
     /// This member's own statements that have failed without an effect, each with its error. The oldest comes first.
     without_effect: VecDeque<(StatementId, Vec<u8>)>,
+    /// The latest statement, of any origin, that has failed here. The server passes it when the members have voted.
+    last_failed: Option<Position>,
 }
 
 impl Progress {
+    fn has_begun(&self, id: StatementId) -> bool {
+        self.next == Some(id) || self.has_ended(id)
+    }
+
     fn has_ended(&self, id: StatementId) -> bool {
         self.last_ended.is_some_and(|last| last.origin == id.origin && last.seqno >= id.seqno)
     }
@@ -125,6 +133,23 @@ impl Outcomes {
         let _ = self.0.subscribe().wait_for(|progress| progress.next == Some(id)).await;
     }
 
+    fn has_begun(&self, id: StatementId) -> bool {
+        self.0.borrow().has_begun(id)
+    }
+
+    async fn wait_until_begun(&self, id: StatementId) {
+        let _ = self.0.subscribe().wait_for(|progress| progress.has_begun(id)).await;
+    }
+
+    fn record_vote(&self, failed: Position) {
+        self.0.send_modify(|progress| progress.last_failed = Some(failed));
+    }
+
+    fn awaits_vote(&self, applied: Position) -> bool {
+        let last_failed = self.0.borrow().last_failed;
+        last_failed.is_some_and(|failed| failed.cluster == applied.cluster && failed.seqno > applied.seqno)
+    }
+
     /// `None` if the statement still runs after its head start, and the others need not wait for it.
     async fn wait_for(&self, id: StatementId) -> Option<Outcome> {
         let mut changes = self.0.subscribe();
@@ -149,12 +174,39 @@ impl Unreplicated {
         if !self.is_origin(id) {
             return Outcome::NotMine;
         }
+        if !self.outcomes.has_begun(id) {
+            return self.outcome_before_begin(id).await;
+        }
 
         match self.outcomes.wait_for(id).await {
             Some(outcome) => outcome,
             None if self.has_time_limit().await.unwrap_or(false) => Outcome::AskAgain,
             None => Outcome::Run,
         }
+    }
+
+    /// If the statement begins meanwhile, its head start comes with the next request.
+    async fn outcome_before_begin(&self, id: StatementId) -> Outcome {
+        let beginning = self.outcomes.wait_until_begun(id);
+        if self.is_catching_up(id) {
+            let _ = timeout(TICK, beginning).await;
+            return Outcome::AskAgain;
+        }
+
+        // The statement may be about to begin, and most pauses and votes are short.
+        let has_begun = timeout(HEAD_START, beginning).await.is_ok();
+        if has_begun || self.is_catching_up(id) { Outcome::AskAgain } else { Outcome::Run }
+    }
+
+    /// Whether this member is in the Primary component, and applies the writes before the statement. All writes of the
+    /// cluster wait while this holds, so it needs proof.
+    fn is_catching_up(&self, id: StatementId) -> bool {
+        let status = self.published.borrow().status.clone().filter(Status::is_primary);
+        let Some(applied) = status.and_then(|status| status.position()) else { return false };
+
+        // A member needs a free applier to vote, and all of them may be waiting for this statement.
+        let is_held = self.is_paused().unwrap_or(true) || self.outcomes.awaits_vote(applied);
+        !is_held && applied.seqno + 1 < id.seqno
     }
 
     /// Whether the server limits the time of all statements.
@@ -211,12 +263,15 @@ impl Unreplicated {
         events: &[u8],
         error: Vec<u8>,
     ) -> bool {
+        let position = Position { cluster: history, seqno: id.seqno };
+        self.outcomes.record_vote(position);
+
         let is_without_effect = is_without_effect(events, &error);
         if self.is_origin(id) {
             self.outcomes.record_end(id, is_without_effect.then_some(error));
         }
 
-        is_without_effect || self.require_copies(Position { cluster: history, seqno: id.seqno }).await
+        is_without_effect || self.require_copies(position).await
     }
 
     fn is_origin(&self, id: StatementId) -> bool {
