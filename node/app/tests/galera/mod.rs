@@ -9,6 +9,7 @@ mod corpus;
 mod import;
 #[cfg(feature = "long")]
 mod listed;
+mod logs;
 pub(crate) mod member;
 #[cfg(feature = "long")]
 mod migrations;

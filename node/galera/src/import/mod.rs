@@ -39,7 +39,7 @@ use crate::Options;
 use crate::schema::accounts::Account;
 use crate::schema::statement::identifier;
 use crate::server::provider;
-use crate::server::sql::NO_SUCH_TABLE;
+use crate::server::sql::{NO_SUCH_TABLE, disconnect};
 use crate::unreplicated::Unreplicated;
 use follow::Follower;
 use replica::Replica;
@@ -197,7 +197,18 @@ impl Importer {
     }
 
     async fn attempt(&self, request: Option<&Request>, copies: &mut u32) -> Result<(), Stop> {
-        let own = &mut self.members.sql.connect().await?;
+        let mut own = self.members.sql.connect().await?;
+        let result = self.attempt_with(&mut own, request, copies).await;
+        disconnect(own).await;
+        result
+    }
+
+    async fn attempt_with(
+        &self,
+        own: &mut Conn,
+        request: Option<&Request>,
+        copies: &mut u32,
+    ) -> Result<(), Stop> {
         own.query_drop(format!("{}, wsrep_sync_wait = 1", source::SESSION)).await?;
         let rows = recorded(own, "SELECT * FROM quartet.imports").await?.into_iter();
         let records: Vec<_> = rows.map(|(database, id, is_done)| Record { database, id, is_done }).collect();

@@ -34,6 +34,7 @@ const CREATE_PASSWORD: [&str; 3] = [
 const PROGRESS_TABLES: [&str; 2] = ["initialised", "statements"];
 
 const NO_SUCH_DATABASE: u16 = 1049;
+const NO_SUCH_GRANT: u16 = 1141;
 /// The login is denied for the database, for the password, for the plugin, or because the account is locked.
 const LOGIN_DENIED: [u16; 4] = [1044, 1045, 1698, 4151];
 
@@ -80,16 +81,9 @@ impl<'a> Account<'a> {
             Err(error) if is_password_missing(&error) => create_password(sql).await?,
             read => read?,
         };
-        match sql.connect_as(&self.user(), &password, self.database()).await {
-            Ok(connection) => {
-                disconnect(connection).await;
-                // A definer loses `EXECUTE` when its routine is dropped.
-                if !matches!(self, Self::Definer(..) | Self::Dynamic(..)) {
-                    return Ok(());
-                }
-            }
-            Err(error) if error.code().is_some_and(|code| LOGIN_DENIED.contains(&code)) => {}
-            Err(error) => return Err(error),
+        // A definer loses `EXECUTE` when its routine is dropped.
+        if !matches!(self, Self::Definer(..) | Self::Dynamic(..)) && self.can_log_in(sql, &password).await? {
+            return Ok(());
         }
 
         // The password comes last: an account that can log in has all its privileges.
@@ -105,6 +99,23 @@ impl<'a> Account<'a> {
 
     pub(crate) async fn remove(self, sql: &Sql) -> Result<(), SqlError> {
         sql.execute(LIMIT, &format!("DROP USER IF EXISTS {}", self.quoted())).await
+    }
+
+    async fn can_log_in(self, sql: &Sql, password: &str) -> Result<bool, SqlError> {
+        // The server logs each denied login, so none is tried for an account that is still to be created.
+        match sql.execute(LIMIT, &format!("SHOW GRANTS FOR {}", self.quoted())).await {
+            Err(error) if error.code() == Some(NO_SUCH_GRANT) => return Ok(false),
+            shown => shown?,
+        }
+
+        match sql.connect_as(&self.user(), password, self.database()).await {
+            Ok(connection) => {
+                disconnect(connection).await;
+                Ok(true)
+            }
+            Err(error) if error.code().is_some_and(|code| LOGIN_DENIED.contains(&code)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     fn quoted(self) -> String {

@@ -24,8 +24,10 @@ pub enum InstallError {
 
 /// No account has a password. Each can log in only through the socket, as the operating system's user of the same name.
 /// This updates the table directly because account statements do not work while `mariadb-install-db` runs.
+/// That program also adds a row with the name of this host, about which each start would warn.
 const USERS: &str = "UPDATE mysql.global_priv SET Priv = JSON_REMOVE(JSON_SET(Priv, '$.plugin', 'unix_socket', \
-     '$.authentication_string', ''), '$.auth_or') WHERE Host = 'localhost' AND User <> 'mariadb.sys';\n";
+     '$.authentication_string', ''), '$.auth_or') WHERE Host = 'localhost' AND User <> 'mariadb.sys';\n\
+     DELETE FROM mysql.proxies_priv WHERE Host <> 'localhost';\n";
 
 /// Appends the time zones to the file `$1`. A server with a named `default_time_zone` does not start without them.
 const TIME_ZONES: &str = "set -euo pipefail

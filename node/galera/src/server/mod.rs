@@ -2,6 +2,7 @@
 
 mod component;
 pub mod config;
+mod details;
 mod first_group;
 pub(crate) mod id;
 pub(crate) mod install;

@@ -7,6 +7,7 @@ use rustix::pipe::PIPE_BUF;
 use tokio::net::unix::pipe::Receiver;
 use tokio::task::coop::consume_budget;
 
+use super::details::is_detail;
 use super::logs::{Tail, split_level};
 
 /// Longer lines are truncated.
@@ -43,7 +44,8 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(from: Receiver, tail: Tail) -> Self {
-        let lines = Lines { tail, line: Vec::new(), starts_message: false, continues: false };
+        let lines =
+            Lines { tail, line: Vec::new(), entry: String::new(), starts_message: false, continues: false };
         Self { from, lines, message: [0; MESSAGE_BYTES_MAX] }
     }
 
@@ -61,6 +63,7 @@ impl Output {
             consume_budget().await;
         }
         self.lines.end();
+        self.lines.end_entry();
     }
 
     /// Reads everything that has been written by now. This bypasses tokio, which may not have noticed the data yet.
@@ -77,6 +80,8 @@ struct Lines {
     line: Vec<u8>,
     /// It is the first line of a message.
     starts_message: bool,
+    /// The next entry of our own log.
+    entry: String,
     /// The last message had the maximum length, so the next one may be its continuation.
     continues: bool,
 }
@@ -94,15 +99,33 @@ impl Lines {
             }
         }
         self.continues = message.len() == MESSAGE_BYTES_MAX;
+        self.end_entry();
     }
 
     fn end(&mut self) {
         let text = String::from_utf8_lossy(&self.line).trim_end().to_owned();
         if !text.is_empty() {
-            forward(&text);
+            self.add_to_entry(&text);
             self.tail.push(text, self.starts_message);
         }
         self.line.clear();
+    }
+
+    /// All lines of a note are one entry. Any other line is an entry by itself.
+    fn add_to_entry(&mut self, line: &str) {
+        if split_level(&self.entry).0 == "Note" && split_level(line).0.is_empty() {
+            self.entry.push(' ');
+        } else {
+            self.end_entry();
+        }
+        self.entry.push_str(line.trim_start());
+    }
+
+    fn end_entry(&mut self) {
+        if !self.entry.is_empty() {
+            forward(&self.entry);
+            self.entry.clear();
+        }
     }
 }
 
@@ -110,6 +133,7 @@ impl Lines {
 fn forward(line: &str) {
     const TARGET: &str = "mariadbd";
     match split_level(line) {
+        (level, text) if is_detail(level, text) => tracing::debug!(target: TARGET, "{text}"),
         ("ERROR", text) => tracing::error!(target: TARGET, "{text}"),
         ("Warning", text) => tracing::warn!(target: TARGET, "{text}"),
         (_, text) => tracing::info!(target: TARGET, "{text}"),

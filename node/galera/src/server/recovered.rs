@@ -67,8 +67,9 @@ const OTHER_REASONS: &[&str] = &[
 
 /// The reason for a failed join, which Galera logs only as a warning.
 const REFUSED: &str = "State transfer to ";
-const ERRORS_MAX: usize = 2;
-const ERROR_CHARS_MAX: usize = 300;
+/// The server continues after some errors, such as a missing plugin. They must not hide the one that stops it.
+const ERRORS_MAX: usize = 4;
+const ERROR_CHARS_MAX: usize = 500;
 
 #[cfg(test)]
 mod tests {
@@ -133,7 +134,8 @@ mod tests {
     fn the_first_errors_are_returned() {
         assert_eq!(
             errors(DAMAGED.lines()).unwrap(),
-            "InnoDB: Invalid log header checksum; InnoDB: Plugin initialization aborted with error Data structure corruption"
+            "InnoDB: Invalid log header checksum; InnoDB: Plugin initialization aborted with error Data structure corruption; \
+             Plugin 'InnoDB' registration as a STORAGE ENGINE failed.; Unknown/unsupported storage engine: InnoDB"
         );
         assert_eq!(errors(KILLED.lines()), None);
         let refused = "\
