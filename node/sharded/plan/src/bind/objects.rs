@@ -13,13 +13,11 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_client::sharding::bare;
 use quartet_pgwire::{SqlError, Type};
 
-use crate::bind::binder::bind;
 use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
 use crate::parse::expression::{is_local_type, is_one_of, is_system_column};
 use crate::parse::node::{function_name, items, names, parts};
 use crate::parse::statement::Statement;
 use crate::parse::tree::{Part, walk};
-use crate::schema::database::Schema;
 use crate::schema::key::Parameters;
 use crate::schema::shape::Column;
 
@@ -29,14 +27,6 @@ pub(crate) const FIRST_OWN: u32 = 16_384;
 const OBJECT_FUNCTIONS: &str = "get_current_ts_config pg_typeof pg_partition_root";
 
 impl Statement {
-    /// Whether its plan may depend on which of its parameters are OIDs.
-    pub fn may_take_oids(&self, schema: &Schema) -> bool {
-        let mut shapes = self.scan.relations.iter().filter_map(|(space, name)| schema.shape(space, name));
-        schema.shards > 1
-            && shapes.any(|shape| shape.columns.iter().any(holds_objects))
-            && (self.scan.is_physical || self.depth.with_stack(|| bind(schema, self, None).compares_oids))
-    }
-
     /// The statement for one execution. Its plan must not be used with other parameters.
     #[must_use]
     pub fn with_portable_parameters(&self, Parameters { bind, types }: Parameters<'_>) -> Self {

@@ -13,7 +13,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use crate::bind::bound::{Bound, Field, Origin, Output, Query, QueryId, Term};
 use crate::bind::namespace::{Namespace, Visible, are_known};
 use crate::bind::naming::derived_name;
-use crate::bind::objects::compares_object_with_number;
+use crate::bind::objects::{compares_object_with_number, holds_objects};
 use crate::parse::expression::is_system_column;
 use crate::parse::node::{as_reference, expands, integer, is_bare_star, items, names, value};
 use crate::parse::statement::Statement;
@@ -45,6 +45,16 @@ pub(crate) fn bind<'a>(
     binder.visit(statement.node.to_ref());
     binder.bound.compares_oids = compares_object_with_number(&binder.bound, statement);
     binder.bound
+}
+
+impl Statement {
+    /// Whether its plan may depend on which of its parameters are OIDs.
+    pub fn may_take_oids(&self, schema: &Schema) -> bool {
+        let mut shapes = self.scan.relations.iter().filter_map(|(space, name)| schema.shape(space, name));
+        schema.shards > 1
+            && shapes.any(|shape| shape.columns.iter().any(holds_objects))
+            && (self.scan.is_physical || self.depth.with_stack(|| bind(schema, self, None).compares_oids))
+    }
 }
 
 struct Binder<'a> {
