@@ -1736,6 +1736,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              copies:
+                description: The number of copies that the files have got. It follows a higher `spec.copies` when those are made.
+                format: int32
+                nullable: true
+                type: integer
               lastBackupAttempt:
                 description: The backup that was started last.
                 nullable: true
@@ -1793,6 +1798,21 @@ spec:
                       description: ID of the member's volume. An emptied volume gets a new one.
                       nullable: true
                       type: string
+                    lastFailure:
+                      description: The member's last crash, failed start or outage. It stays when the member has recovered.
+                      nullable: true
+                      properties:
+                        at:
+                          description: When it happened.
+                          format: date-time
+                          type: string
+                        message:
+                          description: What happened.
+                          type: string
+                      required:
+                      - at
+                      - message
+                      type: object
                     name:
                       description: 'Name of the pod: `files-0`.'
                       type: string
@@ -1915,9 +1935,77 @@ spec:
                 - id
                 - kind
                 type: object
+              outages:
+                description: What is out of service now. The events about its beginning and its end are made from this.
+                items:
+                  properties:
+                    cause:
+                      description: Absent in the first ten seconds. For a primary, absent if it has left as planned.
+                      nullable: true
+                      type: string
+                    of:
+                      description: 'What is missing: the service for clients, a member, or a primary.'
+                      enum:
+                      - Service
+                      - Member
+                      - Primary
+                      type: string
+                    pod:
+                      description: The member, or the last primary.
+                      nullable: true
+                      type: string
+                    since:
+                      description: When the operator noticed it.
+                      format: date-time
+                      type: string
+                  required:
+                  - of
+                  - since
+                  type: object
+                type: array
               problem:
                 description: The reason of the condition `Degraded`, while that is True.
                 type: string
+              progress:
+                description: Long work that runs now. Its amounts are updated twice a minute.
+                items:
+                  properties:
+                    bytes:
+                      description: How much is done, if that is known.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    pod:
+                      description: Name of the pod.
+                      type: string
+                    startedAt:
+                      description: When this attempt began.
+                      format: date-time
+                      type: string
+                    task:
+                      description: What the pod does.
+                      enum:
+                      - Backup
+                      - Restore
+                      - Replay
+                      - Copy
+                      type: string
+                    totalBytes:
+                      description: An estimate of the whole, if there is one.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    updatedAt:
+                      description: When this entry last changed.
+                      format: date-time
+                      type: string
+                  required:
+                  - pod
+                  - startedAt
+                  - task
+                  - updatedAt
+                  type: object
+                type: array
               readyReplicas:
                 default: 0
                 description: Number of members that are ready.
@@ -1975,7 +2063,9 @@ spec:
                 - startedAt
                 type: object
               refill:
-                description: Present while replaced volumes receive their copies. Evictions, restarts and the removal of members wait for that.
+                description: |-
+                  Present while replaced volumes receive their copies, or the files get more copies. Evictions, restarts and the removal
+                  of members wait for that.
                 nullable: true
                 properties:
                   copiesLeft:
@@ -1983,9 +2073,14 @@ spec:
                     format: int64
                     nullable: true
                     type: integer
+                  growingTo:
+                    description: The new number of copies of each file, if it has increased.
+                    format: int32
+                    nullable: true
+                    type: integer
                   members:
                     default: []
-                    description: The pods with these volumes.
+                    description: The pods that receive copies.
                     items:
                       type: string
                     maxItems: 32
@@ -1996,7 +2091,7 @@ spec:
                     nullable: true
                     type: string
                   startedAt:
-                    description: When the last of the volumes was found to be new.
+                    description: When the last of the volumes was found to be new, or the number of copies increased.
                     format: date-time
                     nullable: true
                     type: string

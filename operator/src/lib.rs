@@ -15,6 +15,7 @@ pub mod failure;
 pub(crate) mod fixture;
 pub mod galera_cluster;
 pub mod generate;
+pub mod health;
 pub mod import;
 pub mod kinds;
 pub mod kube;

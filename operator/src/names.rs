@@ -136,6 +136,11 @@ pub fn member(resource: &str, ordinal: u16) -> String {
     format!("{resource}-{ordinal}")
 }
 
+/// `demo-0 and demo-2`
+pub(crate) fn pods<'a>(set: &str, ordinals: impl IntoIterator<Item = &'a u16>) -> String {
+    crate::plan::list(ordinals.into_iter().map(|ordinal| member(set, *ordinal)))
+}
+
 /// The claim that a StatefulSet creates for a member.
 pub fn claim(resource: &str, ordinal: u16) -> String {
     format!("{VOLUME}-{resource}-{ordinal}")

@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use crate::{
     failure::Failure,
+    health::PodHealth,
     kube::Context,
     members::Members,
     plan::{Guard, ObjectKind, Plan},
@@ -129,6 +130,11 @@ pub trait Kind: Send + Sync + 'static {
 
     /// Adds the long operations that can keep the resource from being Ready. Restarts of pods are known already.
     fn progress(_obj: &Self::Resource, _seen: &Self::Observed, _steps: &mut Steps) {}
+
+    /// All pods, with what their members report. The causes in the status and the events are made from this.
+    fn health<'a>(_obj: &'a Self::Resource, _seen: &'a Self::Observed) -> Vec<PodHealth<'a>> {
+        Vec::new()
+    }
 
     /// Sends one command. If the member rejects it, the error has the class Conflict.
     fn call(

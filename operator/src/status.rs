@@ -91,6 +91,9 @@ impl<'a> CommonConditions<'a> {
     }
 }
 
+pub(crate) const KEEP_DATA: &str = "Before you delete a claim or the resource, keep the data: set \
+    persistentVolumeReclaimPolicy of the PersistentVolumes to Retain.";
+
 /// A volume that a plan or a member advises to delete may have the last copy of some data.
 pub(crate) fn with_warning(message: &str) -> String {
     let text = message.to_lowercase();
@@ -101,11 +104,7 @@ pub(crate) fn with_warning(message: &str) -> String {
     if !deletes_volumes {
         return message.to_owned();
     }
-    format!(
-        "{} Before you delete a claim or the resource, keep the data: set persistentVolumeReclaimPolicy of the \
-         PersistentVolumes to Retain.",
-        message.trim_end()
-    )
+    format!("{} {KEEP_DATA}", message.trim_end())
 }
 
 /// The operator is changing something, or waiting for a change to complete.

@@ -1,6 +1,7 @@
 //! Fields and rules of all kinds.
 
 mod access;
+mod activity;
 mod backup;
 mod import;
 mod network;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use access::Access;
 pub(crate) use access::galera_access;
+pub use activity::{ActivityStatus, LastFailure, Outage, OutageScope, WorkKind, WorkProgress};
 pub(crate) use backup::restore_only_at_creation;
 pub use backup::{
     Addressing, Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Compression, Restore,

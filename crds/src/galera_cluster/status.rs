@@ -87,6 +87,8 @@ pub struct GaleraClusterStatus {
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
+    #[serde(flatten)]
+    pub activity: common::ActivityStatus,
 }
 
 /// A resync gives all other members a full copy of one member.
@@ -162,6 +164,8 @@ pub struct MemberStatus {
     /// Details, such as the reason why it is not Synced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<common::LastFailure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -19,7 +19,9 @@ pub use moves::{
     MovePreview, MoveStatus, MovesSpec, MovesStatus, PreviewStatement, PreviewTable, RetiredShards, ShardSet,
 };
 pub use sharding::{Hash, List, Range, Sharding, Value};
-pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedDatabaseStatus};
+pub use status::{
+    CONDITIONS, InstanceRole, InstanceStatus, PrimaryChange, ShardStatus, ShardedDatabaseStatus,
+};
 
 /// Sharded PostgreSQL with replicas, behind routers.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -71,6 +71,8 @@ pub struct ShardedDatabaseStatus {
     #[serde(flatten)]
     pub backup: crate::common::BackupStatus,
     #[serde(flatten)]
+    pub activity: crate::common::ActivityStatus,
+    #[serde(flatten)]
     pub moves: super::MovesStatus,
 }
 
@@ -89,6 +91,21 @@ pub struct ShardStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub instances: Vec<InstanceStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_primary_change: Option<PrimaryChange>,
+}
+
+/// The last time that another pod became the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PrimaryChange {
+    /// When the operator saw the new primary.
+    pub at: Time,
+    /// The former primary.
+    pub from: String,
+    /// The new primary.
+    pub to: String,
+    /// True for a switchover, false for a failover.
+    pub planned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -113,6 +130,8 @@ pub struct InstanceStatus {
     /// Node that the pod runs on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<crate::common::LastFailure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -271,6 +271,8 @@ pub struct StorageClusterStatus {
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
+    #[serde(flatten)]
+    pub activity: common::ActivityStatus,
 }
 
 /// Present while replaced volumes receive their copies, or the files get more copies. Evictions, restarts and the removal
@@ -329,6 +331,8 @@ pub struct MemberStatus {
     /// Version of Quartet that the member runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<common::LastFailure>,
 }
 
 /// All roles do the same work.

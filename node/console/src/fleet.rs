@@ -44,6 +44,8 @@ pub struct Resource {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
     pub notices: Vec<Notice>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub progress: Vec<LongWork>,
     /// The volumes of a database. For the other kinds, the console asks the members.
     pub volumes: Vec<Usage>,
     pub endpoints: Vec<Endpoint>,
@@ -61,6 +63,16 @@ pub struct Notice {
     pub message: String,
     /// What to do, in Markdown. It can be empty.
     pub advice: String,
+}
+
+/// A backup, restore, replay or copy that runs now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LongWork {
+    pub task: String,
+    pub pod: String,
+    pub started_at: Option<Timestamp>,
+    pub bytes: Option<u64>,
+    pub total_bytes: Option<u64>,
 }
 
 /// How close a member is to one of its limits.

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use maud::{Markup, html};
 
 use crate::api::{Api, TIMEOUT};
-use crate::fleet::{Backups, Detail, Endpoint, Member, Members, Notice, Resource, Usage};
+use crate::fleet::{Backups, Detail, Endpoint, LongWork, Member, Members, Notice, Resource, Usage};
 use crate::page;
 
 /// What can become full, with the metrics of its use and of its limit.
@@ -36,6 +36,22 @@ pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Markup {
                     @if !advice.is_empty() { br; b { "What to do: " } (markdown(advice)) }
                 }
             }
+            @for task in &resource.summary.progress { (running(task)) }
+        }
+    }
+}
+
+fn running(task: &LongWork) -> Markup {
+    html! {
+        p {
+            b { (task.task) } " on " (task.pod) " "
+            @if let Some(bytes) = task.bytes {
+                @if let Some(total) = task.total_bytes.filter(|total| *total > 0) {
+                    progress value=(bytes) max=(total) aria-label=(task.task) {}
+                    " " (page::bytes(bytes)) " of about " (page::bytes(total))
+                } @else { (page::bytes(bytes)) " so far" }
+            }
+            @if let Some(age) = page::age(task.started_at) { " " span.quiet { "started " (age) " ago" } }
         }
     }
 }
@@ -146,6 +162,22 @@ mod tests {
         let shown = fullest(&[of("a", 20), of("b", 170), of("c", 40)].concat()).0;
         assert!(shown.contains("85 %") && shown.contains("on b") && !shown.contains("on a"), "{shown}");
         assert!(fullest(&usage(SYNC_LIMITS, "a", "")).0.contains("Unknown"));
+    }
+
+    #[test]
+    fn only_work_with_a_total_has_a_bar() {
+        let shown = |total_bytes| {
+            running(&LongWork {
+                task: "Restore".into(),
+                pod: "shop-0".into(),
+                started_at: None,
+                bytes: Some(5),
+                total_bytes,
+            })
+            .0
+        };
+        assert!(shown(Some(20)).contains(r#"on shop-0 <progress value="5" max="20""#));
+        assert!(shown(None).contains("so far") && !shown(None).contains("<progress"));
     }
 
     #[test]

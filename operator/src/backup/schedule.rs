@@ -14,13 +14,23 @@ use super::{
     options::{self, Support},
     time,
 };
-use crate::{members::pods::is_ready, reconcile::Fault, spec::faults};
+use crate::{members::pods::is_ready, names, reconcile::Fault, spec::faults};
 
 /// After the first failure. It doubles with each further one.
 const FIRST_PAUSE: SignedDuration = SignedDuration::from_secs(15);
 const LONGEST_PAUSE: SignedDuration = SignedDuration::from_hours(1);
 /// A backup may be this late, plus twice the time that the last one took.
 const GRACE: SignedDuration = SignedDuration::from_mins(10);
+
+/// Ends the first sentence of BackedUp during a backup.
+const IS_RUNNING: &str = " is running now. ";
+const SHORT_RETENTION: &str = " Warning: spec.backup.keepFor is shorter than the interval of the schedule. The unit m \
+    means minutes; write 30d for a month.";
+
+/// The message of BackedUp without the remarks that each reconciliation adds again.
+pub(crate) fn without_remarks(message: &str) -> &str {
+    message.split_once(IS_RUNNING).map_or(message, |(_, rest)| rest).trim_end_matches(SHORT_RETENTION)
+}
 
 pub(super) fn fault(view: &View<'_>) -> Option<Fault> {
     let schedule = &view.spec.backup.as_ref()?.schedule;
@@ -98,7 +108,14 @@ pub(super) fn next(
     if !matches!(condition.reason, Reason::BackupCurrent | Reason::BackupPending) {
         decision.events.push((true, condition.reason.as_str(), condition.message.clone()));
     }
-    decision.backed_up = Some(warn_of_short_retention(spec, condition));
+    decision.backed_up = Some(name_running(status, warn_of_short_retention(spec, condition)));
+}
+
+fn name_running(status: &BackupStatus, mut condition: Observation) -> Observation {
+    if let Some(running) = status.last_backup_attempt.as_ref().filter(|attempt| attempt.ended_at.is_none()) {
+        condition.message = format!("The backup {}{IS_RUNNING}{}", running.name, condition.message);
+    }
+    condition
 }
 
 /// Such a `keepFor` keeps next to nothing, so its unit is probably a mistake.
@@ -113,11 +130,7 @@ fn warn_of_short_retention(spec: &Backup, condition: Observation) -> Observation
         return condition;
     }
 
-    let message = format!(
-        "{} Warning: spec.backup.keepFor is shorter than the interval of the schedule. The unit m \
-         means minutes; write 30d for a month.",
-        condition.message
-    );
+    let message = format!("{}{SHORT_RETENTION}", condition.message);
     Observation::new(Type::BackedUp, condition.status, condition.reason, message)
 }
 
@@ -195,7 +208,9 @@ fn follow(
     }
     if is_open {
         let why = ended.and_then(|ended| ended.error.clone());
-        let why = why.unwrap_or_else(|| format!("member {ordinal} has stopped, or does not answer"));
+        let why = why.unwrap_or_else(|| {
+            format!("{} has stopped, or does not answer", names::member(view.members.set_name(), ordinal))
+        });
         last.error =
             Some(format!("The backup {} failed: {why}", last.name).chars().take(MESSAGE_LENGTH).collect());
         (last.failures, last.ended_at) = (last.failures.saturating_add(1), Some(time(now)));

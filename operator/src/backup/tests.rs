@@ -138,6 +138,11 @@ fn every_request_and_scheduled_time_gets_a_backup_despite_faults() {
                 world.status = before;
             }
             let backed_up = decision.backed_up.unwrap();
+            let rest = super::schedule::without_remarks(&backed_up.message);
+            let running =
+                world.report.running.as_ref().map(|name| format!("The backup {name} is running now. "));
+            assert_eq!(backed_up.message, running.unwrap_or_default() + rest, "seed {seed}");
+
             let age = bucket.first().map(|it| world.now.duration_since(it.started_at).as_mins());
             let is_true = backed_up.reason == Reason::BackupCurrent;
             assert!(!is_true || age.is_some_and(|minutes| minutes < 55), "seed {seed}: {age:?}");

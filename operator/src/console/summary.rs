@@ -1,7 +1,7 @@
 //! What the top of a resource's page shows, from the JSON of the resource.
 
 use quartet_client::storage::s3;
-use quartet_console::fleet::{Endpoint, Kind, Notice, Summary, Usage};
+use quartet_console::fleet::{Endpoint, Kind, LongWork, Notice, Summary, Usage};
 use quartet_crds::conditions::Reason;
 use serde_json::Value;
 
@@ -26,6 +26,7 @@ pub(super) fn of(kind: Kind, resource: &Value) -> Summary {
     let status = &resource["status"];
     Summary {
         notices: notices(status),
+        progress: items(&status["progress"]).map(running).collect(),
         volumes: volumes(status),
         endpoints: endpoints(kind, resource),
         databases: items(&resource["spec"]["databases"]).map(|database| text(&database["name"])).collect(),
@@ -45,12 +46,24 @@ fn notices(status: &Value) -> Vec<Notice> {
         let known = Reason::ALL.iter().find(|known| known.as_str() == reason);
         let advice = known.map_or("", |known| known.documentation().1).to_owned();
         let notice = Notice { reason, message: text(&found["message"]), advice };
-        // Ready repeats the condition that makes it False.
-        if !notices.contains(&notice) {
+        // Ready repeats the condition that makes it False, and adds the causes.
+        let repeats =
+            |shown: &Notice| shown.reason == notice.reason && shown.message.starts_with(&notice.message);
+        if !notices.iter().any(repeats) {
             notices.push(notice);
         }
     }
     notices
+}
+
+fn running(work: &Value) -> LongWork {
+    LongWork {
+        task: text(&work["task"]),
+        pod: text(&work["pod"]),
+        started_at: text(&work["startedAt"]).parse().ok(),
+        bytes: work["bytes"].as_u64(),
+        total_bytes: work["totalBytes"].as_u64(),
+    }
 }
 
 fn volumes(status: &Value) -> Vec<Usage> {
@@ -123,9 +136,11 @@ mod tests {
             "metadata": {"name": "store", "namespace": "shop"},
             "spec": {"users": [{"name": "my_app"}, {"name": "b", "passwordSecretRef": {"name": "own"}}]},
             "status": {"conditions": conditions, "move": {"preview": {"obstacles": ["an index"]}},
+                "progress": [{"task": "Copy", "pod": "silent", "bytes": 1, "totalBytes": 2}],
                 "shards": [{"instances": [{"name": "full", "volumeUsedPercent": 91}, {"name": "silent"}]}]},
         });
-        let Summary { notices, volumes, endpoints, preview, .. } = of(Kind::Sharded, &resource);
+        let Summary { notices, volumes, endpoints, preview, progress, .. } = of(Kind::Sharded, &resource);
+        assert_eq!((progress[0].bytes, progress[0].total_bytes), (Some(1), Some(2)));
         assert!(notices.len() == 1 && notices[0].advice.contains("storage.size"), "{notices:?}");
         assert_eq!(volumes, [Usage { what: "Shard 0".into(), member: "full".into(), percent: 91 }]);
         assert_eq!(endpoints[0].address, "postgresql://store.shop.svc:5432");

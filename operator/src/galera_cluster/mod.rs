@@ -26,6 +26,7 @@ pub use validate::Valid;
 use crate::{
     children::Parent,
     failure::Failure,
+    health::{Answer, PodHealth, Standing},
     kube::Context,
     members::Members,
     names,
@@ -130,6 +131,22 @@ impl Kind for GaleraClusters {
         if let Some((progress, import)) = seen.import.as_ref().zip(obj.spec.import.as_ref()) {
             steps.add_import(progress, import.finish);
         }
+    }
+
+    fn health<'a>(_: &'a GaleraCluster, seen: &'a LiveCluster) -> Vec<PodHealth<'a>> {
+        let mut all = PodHealth::of_members(&seen.members, "spec", |ordinal| {
+            let report = seen.report(ordinal)?;
+            let standing = match report.state {
+                MemberState::Synced if report.writes => Standing::Primary,
+                MemberState::Synced | MemberState::Donor => Standing::Working,
+                MemberState::NonPrimary => Standing::Failing("not part of a Primary component"),
+                MemberState::Failed => Standing::Failing("MariaDB keeps failing"),
+                _ => Standing::Waiting,
+            };
+            Some(Answer { standing, message: report.message.as_deref(), is_draining: report.draining })
+        });
+        all.extend(seen.proxy_pods.iter().map(|pod| PodHealth::of_pod(pod, "spec.proxy")));
+        all
     }
 
     async fn call(ctx: &Context, _: &GaleraCluster, seen: &LiveCluster, call: &Call) -> Result<(), Failure> {

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     children::Parent,
-    members::pods::{explain, is_ready},
+    members::pods::is_ready,
     names,
     plan::list,
     reconcile::Verdict,
@@ -76,6 +76,7 @@ pub fn status(
         tls: crate::security::status(&seen.members),
         import,
         backup: before.backup.clone(),
+        activity: before.activity.clone(),
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
         replicas: i32::try_from(seen.members.pods.len()).unwrap_or(i32::MAX),
@@ -271,18 +272,18 @@ impl Conditions<'_> {
         let full = matching(&|report| is_nearly_full(report, requested.unwrap_or(u64::MAX)));
         if !full.is_empty() {
             let message = format!(
-                "The volumes of members {} are nearly full. All members become read-only before one is full. \
+                "The volumes of {} are nearly full. All members become read-only before one is full. \
                  Increase spec.storage.size if the StorageClass allows it, or drop or truncate tables as an \
                  administrator.",
-                list(&full)
+                view.names(&full)
             );
             return is(Reason::VolumeNearlyFull, message);
         }
         let failed = matching(&|report| report.state == MemberState::Failed);
         if !failed.is_empty() {
             let message = format!(
-                "The servers of members {} keep failing. Check their logs.{}",
-                list(&failed),
+                "The servers of {} keep failing. Check their logs.{}",
+                view.names(&failed),
                 view.messages(&failed)
             );
             return is(Reason::MemberBlocked, message);
@@ -290,9 +291,9 @@ impl Conditions<'_> {
         let foreign = matching(&|report| view.is_foreign(report));
         if !foreign.is_empty() {
             let message = format!(
-                "The volumes of members {} have data that does not belong to this cluster. Restore the right volumes. \
+                "The volumes of {} have data that does not belong to this cluster. Restore the right volumes. \
                  If the data is not needed, delete the claims and pods: the members then receive a copy.",
-                list(&foreign)
+                view.names(&foreign)
             );
             return is(Reason::ForeignMember, message);
         }
@@ -301,11 +302,7 @@ impl Conditions<'_> {
         }
         let unsynced = view.unsynced(members);
         if !unsynced.is_empty() {
-            let message = format!(
-                "Members {} are not Synced, or not ready.{}",
-                list(&unsynced),
-                explain(&view.seen.members.pods, &unsynced)
-            );
+            let message = format!("Not Synced, or not ready: {}.", view.names(&unsynced));
             return is(Reason::MembersUnready, message);
         }
         if self.common.reason == Reason::SchemaRefused {

@@ -19,6 +19,8 @@ use super::{FIELD_MANAGER, request};
 
 /// The same event for the same object is not published again within this time.
 const REPEAT_AFTER: Duration = Duration::from_hours(1);
+/// The limit of [`Events::publish_limited`], for each object and reason.
+const HOURLY_MAX: usize = 60;
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(2048).unwrap();
 /// Maximum length of a note. The API server rejects longer ones.
 const NOTE_LENGTH: usize = 1000;
@@ -41,6 +43,21 @@ impl Events {
         self.publish(about, EventType::Warning, action, reason, note).await;
     }
 
+    /// For events that a fault can cause again and again, each time with another note.
+    pub(crate) async fn publish_limited(
+        &self,
+        about: &ObjectReference,
+        event_type: EventType,
+        reason: &str,
+        note: &str,
+    ) {
+        let uid = about.uid.as_deref().unwrap_or_default();
+        if is_within_limit(&mut self.recent.lock().unwrap_or_else(PoisonError::into_inner), uid, reason, note)
+        {
+            self.publish(about, event_type, "Observe", reason, note).await;
+        }
+    }
+
     /// An event that cannot be written is logged and not retried.
     pub async fn publish(
         &self,
@@ -50,7 +67,7 @@ impl Events {
         reason: &str,
         note: &str,
     ) {
-        let key = (about.uid.clone().unwrap_or_default(), format!("{reason}\n{note}"));
+        let key = key(about.uid.as_deref().unwrap_or_default(), reason, note);
         if !should_publish(&mut self.recent.lock().unwrap_or_else(PoisonError::into_inner), key) {
             return;
         }
@@ -83,6 +100,16 @@ impl Events {
     }
 }
 
+fn key(uid: &str, reason: &str, note: &str) -> (String, String) {
+    (uid.to_owned(), format!("{reason}\n{note}"))
+}
+
+/// Each new note takes one of the reason's places for an hour.
+fn is_within_limit(recent: &mut Recent, uid: &str, reason: &str, note: &str) -> bool {
+    recent.contains(&key(uid, reason, note))
+        || (0..HOURLY_MAX).any(|place| should_publish(recent, key(uid, reason, &place.to_string())))
+}
+
 fn should_publish(recent: &mut Recent, key: (String, String)) -> bool {
     if recent.peek(&key).is_some_and(|at| at.elapsed() < REPEAT_AFTER) {
         return false;
@@ -110,6 +137,20 @@ mod tests {
         assert!(should_publish("a", "RollingOut: demo-2") && should_publish("b", "RollingOut: demo-1"));
         tokio::time::advance(REPEAT_AFTER / 2).await;
         assert!(should_publish("a", "RollingOut: demo-1"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_one_reason_is_limited_and_hides_no_other() {
+        let mut recent = Recent::new(REMEMBERED);
+        let mut publish = |reason: &str, number: usize| {
+            let note = format!("at {number}");
+            is_within_limit(&mut recent, "a", reason, &note)
+                && should_publish(&mut recent, key("a", reason, &note))
+        };
+        assert_eq!((0..500).filter(|number| publish("ServerCrashed", number / 2)).count(), HOURLY_MAX);
+        assert!(publish("Failover", 0));
+        tokio::time::advance(REPEAT_AFTER).await;
+        assert!(publish("ServerCrashed", 500));
     }
 
     #[test]

@@ -71,6 +71,18 @@ impl Members {
         })
     }
 
+    /// The name of the StatefulSet. Its pods and claims have it too, and outlive it. Empty if none of them exists.
+    pub(crate) fn set_name(&self) -> &str {
+        let of_pod = || self.pods.values().next()?.metadata.name.as_deref();
+        let of_claim = || Some(self.claims.values().next()?.metadata.name.as_deref()?.split_once('-')?.1);
+        let of_member = || Some(of_pod().or_else(of_claim)?.rsplit_once('-')?.0);
+        self.stateful_set
+            .as_ref()
+            .and_then(|set| set.metadata.name.as_deref())
+            .or_else(of_member)
+            .unwrap_or_default()
+    }
+
     /// Number of pods in the live StatefulSet's spec.
     pub fn live_replicas(&self) -> Option<u16> {
         let replicas = self.stateful_set.as_ref()?.spec.as_ref()?.replicas?;

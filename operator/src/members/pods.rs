@@ -132,10 +132,15 @@ fn is(status: &PodStatus, condition: &str, value: &str) -> bool {
     status.conditions.iter().flatten().any(|one| one.type_ == condition && one.status == value)
 }
 
-fn of_container(container: &ContainerStatus) -> Option<&'static str> {
+pub(crate) fn lacks_image(container: &ContainerStatus) -> bool {
+    let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+    matches!(waiting, Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull"))
+}
+
+pub(crate) fn of_container(container: &ContainerStatus) -> Option<&'static str> {
     let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
     match waiting {
-        Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
+        _ if lacks_image(container) => {
             Some("the image cannot be pulled; check spec.image and spec.imagePullSecrets")
         }
         Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {

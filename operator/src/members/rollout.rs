@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::{
     Members,
-    pods::{explain, fails_to_start_since, holder, is_dead, is_ready, serves, waits},
+    pods::{fails_to_start_since, holder, is_dead, is_ready, serves, waits},
 };
 use crate::{
     names,
-    plan::{Deletion, Grounds, ObjectKind, Plan, member_list},
+    plan::{Deletion, Grounds, ObjectKind, Plan},
 };
 
 /// Members respond to the operator within seconds after a start. One that runs for this long without a response has
@@ -65,7 +65,7 @@ pub fn replace_dead<Call>(members: &Members, name: impl Fn(u16) -> String) -> Op
 }
 
 fn replace<Call>(pod: &Pod, name: &str, why: &str) -> Plan<Call> {
-    let message = format!("Replacing the pod of {name}: {why}.");
+    let message = format!("Replacing the pod {name}: {why}.");
     Plan::wait(Reason::RollingOut, message).deleting(restart(pod))
 }
 
@@ -113,9 +113,8 @@ pub fn wait_for_pods<Call>(members: &Members, wanted: u16, to_go: usize) -> Opti
     let missing: Vec<u16> = (0..wanted).filter(|ordinal| !stays(ordinal)).collect();
     (!missing.is_empty()).then(|| {
         let message = format!(
-            "Rolling update, {to_go} to go: waiting for the pods of {}.{}",
-            member_list(&missing),
-            explain(&members.pods, &missing)
+            "Rolling update, {to_go} to go: waiting for {}.",
+            names::pods(members.set_name(), &missing)
         );
         Plan::wait(Reason::RollingOut, message)
     })

@@ -13,7 +13,7 @@ use crate::{
     children::{Parent, Set, claim},
     kube::apply,
     names,
-    plan::{ObjectKind, Plan, WAITING, member_list},
+    plan::{ObjectKind, Plan, WAITING},
 };
 
 /// The claim was created for a member of this resource, or of an earlier one with the same kind and name: it has their
@@ -90,7 +90,7 @@ pub(crate) fn is_below(claim: &PersistentVolumeClaim, size: &str) -> bool {
 pub fn resizing<Call>(members: &Members, replicas: u16) -> Option<Plan<Call>> {
     let growing = growing(members, replicas);
     (!growing.is_empty()).then(|| {
-        let message = format!("Expanding the volumes of {}.", member_list(&growing));
+        let message = format!("Expanding the volumes of {}.", names::pods(members.set_name(), &growing));
         Plan::wait(Reason::ResizingVolumes, message).after(WAITING)
     })
 }
@@ -115,7 +115,7 @@ pub fn wait_for_deletion<Call>(parent: &Parent, members: &Members) -> Option<Pla
     (!leaving.is_empty()).then(|| {
         let message = format!(
             "Waiting for the volumes of {} to be deleted. They belong to an earlier resource of this name.",
-            member_list(&leaving)
+            names::pods(members.set_name(), &leaving)
         );
         Plan::wait(Reason::StartingMembers, message)
     })

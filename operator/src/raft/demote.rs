@@ -14,7 +14,6 @@ use super::{
     members::{self, DesiredPeers, member},
     shrink::lagging,
 };
-use crate::plan::member_list;
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     let voters = view.groups.iter().filter_map(|group| group.configuration).flat_map(|now| &now.voters);
@@ -31,6 +30,6 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
         wanted.learners.extend(wanted.voters.extract_if(.., |peer| peers.contains(peer)));
         wanted
     });
-    let message = format!("Taking the vote from {}.", member_list(&ordinals));
+    let message = format!("Taking the vote from {}.", view.names(&ordinals));
     Some(Plan::wait(Reason::MembershipChanging, message).recording(record).calling(calls))
 }

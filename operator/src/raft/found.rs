@@ -23,8 +23,8 @@ use super::{
     view::majority,
 };
 use crate::{
-    members::{pods::explain, volumes},
-    plan::{IDLE, Record, list, member_list},
+    members::volumes,
+    plan::{IDLE, Record, list},
 };
 
 /// How long to wait for late commands, in seconds. No command of an operator that has lost its lease takes longer to
@@ -66,11 +66,7 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
     let wanted = view.desired.members;
     let silent: Vec<u16> = (0..wanted).filter(|k| !view.seen.is_empty(*k)).collect();
     if !silent.is_empty() {
-        let message = format!(
-            "Waiting for {} to start.{}",
-            member_list(&silent),
-            explain(&view.seen.members.pods, &silent)
-        );
+        let message = format!("Waiting for {} to start.", view.names(&silent));
         return Plan::wait(Reason::StartingMembers, blocked(view).unwrap_or(message));
     }
     let older = volumes::with_unknown_data(
@@ -82,7 +78,7 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
         let message = format!(
             "The volumes of {} are older than this resource and may contain data. Set {} to {} to use \
              them, or create the resource under another name to start without this data.",
-            member_list(&older),
+            view.names(&older),
             view.desired.field,
             highest + 1 + highest % 2
         );
@@ -95,9 +91,9 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
 fn blocked(view: &ClusterView<'_>) -> Option<String> {
     let report = view.seen.reports.values().find(|report| report.state == MemberState::Blocked)?;
     Some(format!(
-        "The volume of member {} is damaged ({}). If you do not need its data, delete its \
+        "The volume of {} is damaged ({}). If you do not need its data, delete its \
          PersistentVolumeClaim and pod.",
-        report.ordinal,
+        view.name(report.ordinal),
         report.message.as_deref().unwrap_or("no details")
     ))
 }
@@ -168,7 +164,7 @@ fn continue_founding(view: &ClusterView<'_>, id: Uuid, operation: &Operation) ->
             format!(
                 "The volumes of {} were lost while the cluster was created, and may contain data. Bring \
                  them back, or create a resource with another name.",
-                member_list(&wiped)
+                view.names(&wiped)
             ),
         )
         .after(IDLE);

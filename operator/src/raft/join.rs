@@ -16,10 +16,7 @@ use super::{
     rejoin,
     view::is_caught_up,
 };
-use crate::{
-    members::{pods::explain, rollout},
-    plan::member_list,
-};
+use crate::members::rollout;
 
 /// Replaces one member at a time: the one whose replacement is in progress, otherwise the one with the lowest ordinal.
 pub(super) fn replace(view: &ClusterView<'_>) -> Option<Plan> {
@@ -31,7 +28,7 @@ pub(super) fn replace(view: &ClusterView<'_>) -> Option<Plan> {
     let due = |ordinal: &u16| view.peer(*ordinal).filter(|peer| needs_replacement(view, *peer));
     let members = under_way.into_iter().chain(0..view.desired.members);
     let peer = members.filter(|ordinal| *ordinal < view.desired.members).find_map(|ordinal| due(&ordinal))?;
-    let what = format!("Replacing the lost data of member {}", peer.ordinal);
+    let what = format!("Replacing the lost data of {}", view.name(peer.ordinal));
     Some(add_members(view, OperationKind::Replace, Reason::ReplacingMember, &[peer], None, &what))
 }
 
@@ -74,7 +71,7 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
         }
         let unknown: Vec<u16> =
             silent.iter().filter(|ordinal| !is_a_member(view, **ordinal)).copied().collect();
-        let name = |ordinal| format!("new member {ordinal}");
+        let name = |ordinal| view.name(ordinal);
         let members = &view.seen.members;
         if let Some(step) = rollout::replace_unresponsive(members, view.inputs.now, name, &unknown) {
             return Some(step);
@@ -86,19 +83,15 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
             format!(
                 "The volumes of {} belong to another cluster. Delete their PersistentVolumeClaims and pods \
                  to add them without this data.",
-                member_list(&foreign)
+                view.names(&foreign)
             )
         } else {
-            format!(
-                "Waiting for {} to start.{}",
-                member_list(&silent),
-                explain(&view.seen.members.pods, &silent)
-            )
+            format!("Waiting for {} to start.", view.names(&silent))
         };
         return Some(Plan::wait(Reason::Growing, message));
     }
     let peers: Vec<Peer> = new.iter().filter_map(|ordinal| view.peer(*ordinal)).collect();
-    let what = format!("Adding {}", member_list(&new));
+    let what = format!("Adding {}", view.names(&new));
     Some(add_members(view, OperationKind::Grow, Reason::Growing, &peers, Some((from, wanted)), &what))
 }
 

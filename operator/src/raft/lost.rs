@@ -6,7 +6,7 @@ use quartet_client::admin::Peer;
 use quartet_crds::conditions::Reason;
 
 use super::{ClusterView, Plan, view::majority};
-use crate::plan::{IDLE, member_list};
+use crate::plan::IDLE;
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     let cluster = view.recorded.cluster?;
@@ -21,7 +21,7 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
         (!foreign.is_empty() && !view.all_led()).then(|| {
             let message = format!(
                 "The volumes of {} belong to another cluster than {cluster}. Attach the right volumes.",
-                member_list(&foreign)
+                view.names(&foreign)
             );
             Plan::wait(Reason::ForeignMember, message).after(IDLE)
         })
@@ -62,7 +62,7 @@ fn quorum_lost(view: &ClusterView<'_>) -> Option<Plan> {
         let message = format!(
             "The volumes of {} are lost, and with them a majority in {} of {} {}. Bring the volumes back, \
              and keep those of the other members.",
-            member_list(&members),
+            view.names(&members),
             groups.len(),
             view.groups.len(),
             view.desired.groups_word

@@ -88,7 +88,7 @@ pub(super) fn reset(view: &ClusterView<'_>) -> Option<Plan> {
             MemberState::Serving if is_removed(view, peer) => Some(command(
                 view,
                 peer,
-                format!("Member {ordinal} has the volume of a removed member. Deleting its data."),
+                format!("{} has the volume of a removed member. Deleting its data.", view.name(ordinal)),
             )),
             _ => None,
         }
@@ -97,13 +97,14 @@ pub(super) fn reset(view: &ClusterView<'_>) -> Option<Plan> {
 
 fn reset_blocked(view: &ClusterView<'_>, peer: Peer) -> Plan {
     let ordinal = peer.ordinal;
+    let name = view.name(ordinal);
     let detail = view.seen.report(ordinal).and_then(|report| report.message.clone()).unwrap_or_default();
     if can_lose(view, peer) {
         return command(
             view,
             peer,
             format!(
-                "The data of member {ordinal} is damaged ({detail}). Replacing it with a copy from the \
+                "The data of {name} is damaged ({detail}). Replacing it with a copy from the \
                      other members."
             ),
         );
@@ -111,12 +112,12 @@ fn reset_blocked(view: &ClusterView<'_>, peer: Peer) -> Plan {
     // Do not suggest restoring a backup of one member's volume: the member would forget votes that it has cast.
     let message = if view.members_wanted() > 1 {
         format!(
-            "The data of member {ordinal} is damaged ({detail}), and the other members have no quorum. \
+            "The data of {name} is damaged ({detail}), and the other members have no quorum. \
              Bring them back first."
         )
     } else {
         format!(
-            "The data of member {ordinal} is damaged ({detail}), and there is no other copy. Keep its \
+            "The data of {name} is damaged ({detail}), and there is no other copy. Keep its \
              volume. Check its disk, or restore a backup into a resource with another name."
         )
     };

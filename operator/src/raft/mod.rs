@@ -9,6 +9,7 @@ mod demote;
 mod desired;
 mod drain;
 mod found;
+mod health;
 mod join;
 mod lost;
 mod members;
@@ -40,12 +41,8 @@ use crate::{
     children::{Set, pod::restore_labels, secrets},
     failure::Failure,
     kube::Context,
-    members::{
-        hibernate, observe,
-        pods::{explain, is_ready},
-        rollout, volumes,
-    },
-    plan::{Child, IDLE, WAITING, close, member_list},
+    members::{hibernate, observe, pods::is_ready, rollout, volumes},
+    plan::{Child, IDLE, WAITING, close},
     progress::Steps,
 };
 
@@ -161,11 +158,7 @@ fn settle(view: &ClusterView<'_>) -> Option<Plan> {
     }
     let unhealthy = view.unhealthy();
     if !unhealthy.is_empty() {
-        let message = format!(
-            "Waiting for {} to become healthy.{}",
-            member_list(&unhealthy),
-            explain(&view.seen.members.pods, &unhealthy)
-        );
+        let message = format!("Waiting for {} to become healthy.", view.names(&unhealthy));
         return Some(Plan::wait(Reason::MembersUnready, message).after(WAITING));
     }
     if view.operation().is_some() {

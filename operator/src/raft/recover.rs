@@ -24,7 +24,7 @@ use super::{
 use crate::{
     members::rollout,
     names,
-    plan::{Record, member_list, open},
+    plan::{Record, open},
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -82,7 +82,7 @@ fn update_pods(view: &ClusterView<'_>) -> Option<Plan> {
     let members = &view.seen.members;
     let (ordinal, pod) =
         rollout::outdated(members).into_iter().find(|(it, _)| view.seen.report(*it).is_some())?;
-    let message = format!("Updating member {ordinal} before the recovery.");
+    let message = format!("Updating {} before the recovery.", view.name(ordinal));
     Some(Plan::wait(Reason::Bootstrapping, message).deleting(rollout::restart(pod)))
 }
 
@@ -148,7 +148,7 @@ pub(super) fn offer(view: &ClusterView<'_>, plan: Plan) -> Plan {
     ));
     let silent: Vec<u16> = (0..view.members_wanted()).filter(|it| view.seen.report(*it).is_none()).collect();
     if !silent.is_empty() {
-        sentences.push(format!("First make sure that {} cannot serve clients.", member_list(&silent)));
+        sentences.push(format!("First make sure that {} cannot serve clients.", view.names(&silent)));
     }
     if recovery.asked.is_some() {
         sentences

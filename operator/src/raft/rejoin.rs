@@ -17,7 +17,8 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
         return None;
     }
     if let Some(report) = former.iter().find(|it| has_nothing_newer(view, it) || is_given_up(view, it)) {
-        let message = format!("Member {} has a log from before the recovery. Replacing it.", report.ordinal);
+        let message =
+            format!("{} has a log from before the recovery. Replacing it.", view.name(report.ordinal));
         return Some(members::command(view, view.peer(report.ordinal)?, message));
     }
     let pods: Vec<_> = former.iter().map(|it| names::member(&view.desired.set.name, it.ordinal)).collect();

@@ -15,19 +15,13 @@ use quartet_crds::{
 };
 
 use super::{ClusterView, Plan, drain};
-use crate::{
-    members::{
-        pods::explain,
-        rollout::{self, outdated, restart as deletion},
-    },
-    plan::member_list,
-};
+use crate::members::rollout::{self, outdated, restart as deletion};
 
 pub(super) fn replace_dead(view: &ClusterView<'_>) -> Option<Plan> {
     if view.desired.common.hibernated {
         return None;
     }
-    rollout::replace_dead(&view.seen.members, |ordinal| format!("member {ordinal}"))
+    rollout::replace_dead(&view.seen.members, |ordinal| view.name(ordinal))
 }
 
 pub(super) fn replace_unavailable(view: &ClusterView<'_>) -> Option<Plan> {
@@ -35,7 +29,7 @@ pub(super) fn replace_unavailable(view: &ClusterView<'_>) -> Option<Plan> {
     if led || view.desired.common.hibernated {
         return None;
     }
-    let name = |ordinal| format!("member {ordinal}");
+    let name = |ordinal| view.name(ordinal);
     rollout::replace_unavailable(&view.seen.members, view.inputs.now, name, |ordinal, lasts| {
         lasts && view.seen.report(ordinal).is_none()
     })
@@ -65,9 +59,8 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
             format!("Rolling update, {to_go} to go: waiting for a membership change to finish.")
         } else {
             format!(
-                "Rolling update, {to_go} to go: waiting for {} to become healthy.{}",
-                member_list(&unhealthy),
-                explain(&view.seen.members.pods, &unhealthy)
+                "Rolling update, {to_go} to go: waiting for {} to become healthy.",
+                view.names(&unhealthy)
             )
         };
         return Some(Plan::wait(Reason::RolloutWaiting, message));
@@ -89,17 +82,18 @@ fn restart(view: &ClusterView<'_>, ordinal: u16, pod: &Pod, to_go: usize) -> Pla
         uid: pod.metadata.uid.clone(),
     };
     let (operation, record) = view.open(Operation::new(OperationKind::Restart, vec![subject]));
+    let name = view.name(ordinal);
     let led = view.groups_led_by(ordinal);
     let overdue =
         record.is_none() && view.operation().is_some_and(|(_, operation)| drain::is_overdue(view, operation));
     if led > 0 && view.desired.members > 1 && !overdue {
         let message = format!(
-            "Rolling update, {to_go} to go: member {ordinal} is handing over {led} {}.",
+            "Rolling update, {to_go} to go: {name} is handing over {led} {}.",
             view.desired.groups_word
         );
         let draining = drain::calls(view, operation, &[ordinal].into());
         return Plan::wait(Reason::RollingOut, message).recording(record).calling(draining);
     }
-    let message = format!("Rolling update, {to_go} to go: restarting member {ordinal}.");
+    let message = format!("Rolling update, {to_go} to go: restarting {name}.");
     Plan::wait(Reason::RollingOut, message).recording(record).deleting(deletion(pod))
 }

@@ -16,7 +16,7 @@ use super::{
     members::{self, DesiredPeers},
     rejoin,
 };
-use crate::plan::{Deletion, Grounds, IDLE, ObjectKind, close, member_list};
+use crate::plan::{Deletion, Grounds, IDLE, ObjectKind, close};
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     view.recorded.cluster?;
@@ -53,8 +53,9 @@ fn keep_other_data(view: &ClusterView<'_>, keep: u16) -> Option<Plan> {
     let mut leaving = view.seen.reports.range(keep..);
     let (ordinal, _) = leaving.find(|(_, report)| view.is_foreign(report) || view.is_former(report))?;
     let message = format!(
-        "Member {ordinal} is not removed, because its volume belongs to another cluster and would be deleted. \
-         Attach the right volume, or an empty one."
+        "{} is not removed, because its volume belongs to another cluster and would be deleted. \
+         Attach the right volume, or an empty one.",
+        view.name(*ordinal)
     );
     rejoin::step(view).or_else(|| Some(Plan::wait(Reason::ForeignMember, message).after(IDLE)))
 }
@@ -71,7 +72,7 @@ fn cancel_growth(view: &ClusterView<'_>, keep: u16) -> Option<Plan> {
     let members = never.iter().map(|ordinal| removed_member(view, *ordinal)).collect();
     let (_, record) = view.open(shrink(highest + 1, keep, members));
     let message =
-        format!("Removing {}, which had not joined yet, and their empty volumes.", member_list(&never));
+        format!("Removing {}, which had not joined yet, and their empty volumes.", view.names(&never));
     Some(Plan::wait(Reason::Shrinking, message).recording(record))
 }
 
@@ -82,14 +83,14 @@ fn shrink(from: u16, to: u16, members: Vec<OperationMember>) -> Operation {
 
 fn remove_members(view: &ClusterView<'_>, keep: u16, known: u16) -> Plan {
     let leaving: BTreeSet<u16> = (keep..known).collect();
-    let what = format!("Removing {}", member_list(&leaving));
+    let what = format!("Removing {}", view.names(&leaving));
     if !view.all_led() {
         let message = format!("{what}: waiting for a leader of {}.", view.leaderless());
         return Plan::wait(Reason::Shrinking, message);
     }
     let lagging = lagging(view, keep);
     if !lagging.is_empty() {
-        let message = format!("{what}: waiting for {} to become healthy.", member_list(&lagging));
+        let message = format!("{what}: waiting for {} to become healthy.", view.names(&lagging));
         return Plan::wait(Reason::Shrinking, message);
     }
     let members = leaving.iter().map(|ordinal| removed_member(view, *ordinal)).collect();
@@ -104,7 +105,7 @@ fn remove_members(view: &ClusterView<'_>, keep: u16, known: u16) -> Plan {
     let draining = drain::calls(view, operation, &leaving);
     let in_use = drain::not_drained(view, &leaving);
     if !in_use.is_empty() && !open.is_some_and(|(_, open)| drain::is_overdue(view, open)) {
-        let message = format!("{what}: moving clients and leaderships away from {}.", member_list(&in_use));
+        let message = format!("{what}: moving clients and leaderships away from {}.", view.names(&in_use));
         return Plan::wait(Reason::Shrinking, message).recording(record).calling(draining);
     }
     let mut calls = members::changes(view, operation, |now| DesiredPeers {
@@ -177,7 +178,7 @@ fn finish(view: &ClusterView<'_>, operation: &Operation, to: u16) -> Plan {
     let running: Vec<u16> =
         view.seen.members.pods.keys().filter(|ordinal| **ordinal >= to).copied().collect();
     if !running.is_empty() {
-        let message = format!("Waiting for the pods of {} to stop.", member_list(&running));
+        let message = format!("Waiting for {} to stop.", view.names(&running));
         return Plan::wait(Reason::Shrinking, message);
     }
     if recorded_claims(view, operation).next().is_some() {

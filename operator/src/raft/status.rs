@@ -7,9 +7,6 @@ use quartet_crds::conditions::{Observation, Reason, Status, Type};
 
 use super::{ClusterView, recover};
 use crate::{
-    members::pods::explain,
-    names,
-    plan::member_list,
     reconcile::{Kind, Verdict},
     status::{self as common, CommonConditions, oldest},
 };
@@ -88,7 +85,7 @@ impl Members {
     pub fn new(view: &ClusterView<'_>, last: &[(Option<String>, Option<String>)], replicas: i32) -> Self {
         let members = members(view, last.len());
         let ready = ready(view, members);
-        let name = |ordinal| names::member(&view.desired.set.name, ordinal);
+        let name = |ordinal| view.name(ordinal);
         let led = (0..members).rev().map(|ordinal| (ordinal, view.groups_led_by(ordinal)));
         let leader = led.max_by_key(|(_, led)| *led).filter(|(_, led)| *led > 0);
         let reports = (0..members).filter_map(|ordinal| view.seen.report(ordinal));
@@ -228,14 +225,14 @@ impl Conditions<'_> {
         };
         let blocked = those(&|report| report.state == MemberState::Blocked && !view.is_foreign(report));
         if !blocked.is_empty() {
-            return is(Reason::MemberBlocked, format!("The data of {} is damaged.", member_list(&blocked)));
+            return is(Reason::MemberBlocked, format!("The data of {} is damaged.", view.names(&blocked)));
         }
         let foreign = those(&|report| view.is_foreign(report));
         if !foreign.is_empty() {
             let message = format!(
                 "The volumes of {} belong to another cluster. Attach the right volumes, or delete the \
                  PersistentVolumeClaims and pods: the members then receive a copy of the data.",
-                member_list(&foreign)
+                view.names(&foreign)
             );
             return is(Reason::ForeignMember, message);
         }
@@ -243,17 +240,13 @@ impl Conditions<'_> {
         if !empty.is_empty() {
             let message = format!(
                 "The volumes of {} are empty. Waiting for a majority of the other members.",
-                member_list(&empty)
+                view.names(&empty)
             );
             return is(Reason::MemberEmpty, message);
         }
         let unready = view.unhealthy();
         if !unready.is_empty() {
-            let message = format!(
-                "Not answering, not ready or lagging behind: {}. Check the pods.{}",
-                member_list(&unready),
-                explain(&view.seen.members.pods, &unready)
-            );
+            let message = format!("Not answering, not ready or lagging behind: {}.", view.names(&unready));
             return is(Reason::MembersUnready, message);
         }
         None

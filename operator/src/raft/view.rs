@@ -165,6 +165,14 @@ impl<'a> ClusterView<'a> {
         self.groups.iter().filter(|group| group.leader.is_some_and(|(leader, _)| leader == ordinal)).count()
     }
 
+    pub(crate) fn name(&self, ordinal: u16) -> String {
+        names::member(&self.desired.set.name, ordinal)
+    }
+
+    pub(crate) fn names<'o>(&self, ordinals: impl IntoIterator<Item = &'o u16>) -> String {
+        names::pods(&self.desired.set.name, ordinals)
+    }
+
     pub fn pod(&self, ordinal: u16) -> Option<&'a Pod> {
         self.seen.members.pods.get(&ordinal)
     }

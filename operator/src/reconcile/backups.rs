@@ -11,7 +11,7 @@ use quartet_crds::{
 
 use super::{Fault, Kind, common, members_of, status_of};
 use crate::{
-    backup::{ANNOTATION, Decision, View, restored},
+    backup::{ANNOTATION, Decision, View, restored, schedule},
     children::Parent,
     kube::Context,
     members::observe::ask_all,
@@ -57,7 +57,7 @@ fn recorded<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<
         let reported =
             [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed, Reason::ImageTooOld];
         let reason = reported.into_iter().find(|it| condition["reason"] == it.as_str())?;
-        Some((reason, condition["message"].as_str()?.to_owned()))
+        Some((reason, schedule::without_remarks(condition["message"].as_str()?).to_owned()))
     });
     let claims = claims::<K>(obj, seen);
     let mut view = View {

@@ -21,6 +21,7 @@ use crate::{
     backup::{self, Decision},
     children::Parent,
     failure::{Class, Failure},
+    health::{self, News},
     kube::{
         Context,
         accepted::{self, Accepted},
@@ -260,6 +261,7 @@ async fn report<K: Kind>(
         decision.report(&before, &mut next, situation.live.metadata.generation, situation.inputs.now);
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
+    let news = Box::pin(add_health(ctx, situation, &before, &mut next)).await;
     stalled::report(&mut next, situation.inputs.now);
     problem::report(&mut next);
     class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
@@ -271,6 +273,10 @@ async fn report<K: Kind>(
         Some(patch) => write_status(ctx, situation, patch).await,
         None => Ok(()),
     };
+    if written.is_ok() {
+        Box::pin(publish_news(ctx, &situation.obj.object_ref(&()), &news)).await;
+    }
+
     let refused = !situation.faults.is_empty();
     let again = (refused || !outcome.taken.is_empty() || outcome.failure.is_some()).then_some(RECHECK_FAULT);
     let is_unchecked = situation.faults.iter().any(|fault| fault.reason == Reason::StepFailed);
@@ -287,6 +293,25 @@ async fn report<K: Kind>(
         refused,
         failure: outcome.failure.or(written.err()),
     })
+}
+
+async fn add_health<K: Kind>(
+    ctx: &Context,
+    situation: &Situation<K>,
+    before: &Value,
+    next: &mut Value,
+) -> Vec<News> {
+    let mut pods = K::health(&situation.obj, &situation.seen);
+    health::read_journals(ctx, &mut pods).await;
+    health::report(&pods, common::<K>(&situation.obj).hibernated, before, next, situation.inputs.now)
+}
+
+/// Only after the status is written. Otherwise the next reconciliation would find the same change.
+async fn publish_news(ctx: &Context, about: &ObjectReference, news: &[News]) {
+    for News { is_warning, reason, note } in news {
+        let r#type = if *is_warning { EventType::Warning } else { EventType::Normal };
+        ctx.events.publish_limited(about, r#type, reason, note).await;
+    }
 }
 
 async fn write_status<K: Kind>(

@@ -9,6 +9,7 @@ mod common_fields;
 mod convergence;
 mod copies;
 mod foreign_objects;
+mod health;
 mod histories;
 mod namespace;
 mod refusals;

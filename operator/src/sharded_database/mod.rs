@@ -31,6 +31,7 @@ pub use validate::Valid;
 use crate::{
     children::{Parent, Set},
     failure::Failure,
+    health::{Answer, PodHealth, Standing},
     kube::Context,
     members::{Members, pods::is_ready},
     names,
@@ -151,6 +152,27 @@ impl Kind for ShardedDatabases {
         {
             steps.add_import(progress, import.finish);
         }
+    }
+
+    fn health<'a>(obj: &'a ShardedDatabase, seen: &'a Observed) -> Vec<PodHealth<'a>> {
+        let operation = obj.status.as_ref().and_then(|status| status.operation.as_ref());
+        let mut all = seen.routers.health("spec.router", routers::VOTERS, operation);
+        for router in &mut all {
+            router.journal_source = None;
+        }
+
+        for shard in seen.running() {
+            all.extend(PodHealth::of_members(&shard.members, "spec", |ordinal| {
+                let report = shard.report(ordinal)?;
+                let standing = match report.state {
+                    InstanceState::Primary => Standing::Primary,
+                    InstanceState::Standby => Standing::Working,
+                    _ => Standing::Waiting,
+                };
+                Some(Answer { standing, message: report.message.as_deref(), is_draining: report.draining })
+            }));
+        }
+        all
     }
 
     async fn call(ctx: &Context, _: &ShardedDatabase, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -21,12 +21,11 @@ use crate::{
     },
     members::{
         hibernate,
-        pods::explain,
         rollout::{self, outdated, restart},
         volumes,
     },
     names,
-    plan::{Child, IDLE, Object, WAITING, list},
+    plan::{Child, IDLE, Object, WAITING},
     raft::{self, ClusterView, Desired},
     reconcile::Inputs,
 };
@@ -183,10 +182,9 @@ fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Pl
     let set = valid.shard(number).name;
     let Some((ordinal, pod)) = next else {
         let message = format!(
-            "Rolling update of {set}, {} to go: waiting for instance {} to become ready.{}",
+            "Rolling update of {set}, {} to go: waiting for {} to become ready.",
             old.len(),
-            list(&unready),
-            explain(&shard.members.pods, &unready)
+            names::pods(&set, &unready)
         );
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     };
@@ -223,9 +221,11 @@ fn down(valid: &Valid, shard: &Shard, except: &[(u16, &Pod)]) -> Option<String> 
     let is_down = |ordinal: &u16| !shard.is_ready(*ordinal) || shard.report(*ordinal).is_none();
     let counts = |ordinal: &u16| except.iter().all(|(other, _)| other != ordinal);
     let down: Vec<u16> = (0..pods_wanted(valid, shard)).filter(is_down).filter(counts).collect();
-    let set = shard.members.stateful_set.as_ref().and_then(|set| set.metadata.name.as_deref());
-    let (set, why) = (set.unwrap_or("another shard"), explain(&shard.members.pods, &down));
-    (!down.is_empty()).then(|| format!("instance {} of {set} to become ready.{why}", list(&down)))
+    let pods = match shard.members.set_name() {
+        "" => "another shard".to_owned(),
+        set => names::pods(set, &down),
+    };
+    (!down.is_empty()).then(|| format!("{pods} to become ready."))
 }
 
 /// Waits for what instances do themselves: initialize or copy the data, and elect a new primary.
@@ -234,16 +234,7 @@ fn settle(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Pla
     let unready = unready(shard, wanted);
     let set = valid.shard(number).name;
     if !unready.is_empty() {
-        let reported = unready.iter().find_map(|ordinal| {
-            let message = shard.report(*ordinal)?.message.as_ref()?;
-            Some(format!(" {}: {message}", names::member(&set, *ordinal)))
-        });
-        let message = format!(
-            "Waiting for instance {} of {set}.{}{}",
-            list(&unready),
-            reported.unwrap_or_default(),
-            explain(&shard.members.pods, &unready)
-        );
+        let message = format!("Waiting for {} to become ready.", names::pods(&set, &unready));
         return Some(Plan::wait(Reason::StartingMembers, message));
     }
     let primary = shard.primary();

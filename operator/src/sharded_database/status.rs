@@ -1,5 +1,7 @@
 //! The status of a ShardedDatabase. Almost everything is derived from the current observation.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_client::database::{InstanceReport, InstanceState, Lsn};
@@ -13,7 +15,6 @@ use quartet_crds::{
 
 use super::{Observed, Shard, ShardedDatabases, Valid, plan, recorded};
 use crate::{
-    members::pods::explain,
     names,
     plan::list,
     raft::{self, ClusterView, status::ready},
@@ -44,6 +45,7 @@ pub fn status(
     let mut after = ShardedDatabaseStatus {
         tls: crate::security::status(&seen.routers.members),
         backup: before.backup.clone(),
+        activity: before.activity.clone(),
         import: seen.moves.import.status(&obj.spec, inputs.now),
         moves: match verdict.valid {
             // Otherwise the shards are not known, or the plan has just recorded a step.
@@ -90,21 +92,29 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
     let last = before.shards.iter().find(|shard| shard.name == name);
     let primary = seen.primary();
     let shared = seen.reports.values().map(|report| report.term).max();
+    let recorded = |ordinal: u16| {
+        let pod = names::member(&name, ordinal);
+        last?.instances.iter().find(|instance| instance.name == pod)
+    };
+    let last_failure = |ordinal: u16| recorded(ordinal)?.last_failure.clone();
+    // An instance keeps its last failure while its pod is replaced.
+    let failed =
+        (0..seen.members.live_replicas().unwrap_or(0)).filter(|ordinal| last_failure(*ordinal).is_some());
+    let listed: BTreeSet<u16> = seen.members.pods.keys().copied().chain(failed).collect();
+
     ShardStatus {
+        last_primary_change: last.and_then(|last| last.last_primary_change.clone()),
         primary: primary.map(|report| format!("{name}-{}", report.ordinal)),
         term: shared
             .and_then(|term| i64::try_from(term).ok())
             .unwrap_or(0)
             .max(last.map_or(0, |last| last.term)),
-        instances: seen
-            .members
-            .pods
+        instances: listed
             .iter()
-            .map(|(ordinal, pod)| {
+            .map(|ordinal| {
                 let report = seen.report(*ordinal);
                 let name = names::member(&name, *ordinal);
-                let written = last
-                    .and_then(|last| last.instances.iter().find(|it| it.name == name)?.volume_used_percent);
+                let written = recorded(*ordinal).and_then(|instance| instance.volume_used_percent);
                 InstanceStatus {
                     name,
                     volume_used_percent: report.and_then(|it| {
@@ -116,7 +126,8 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
                     lag_bytes: report
                         .zip(primary)
                         .map(|(report, primary)| lag(report.received, primary.received)),
-                    host: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+                    host: seen.members.pods.get(ordinal).and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
+                    last_failure: last_failure(*ordinal),
                 }
             })
             .collect(),
@@ -234,17 +245,13 @@ fn router_problem(valid: &Valid, seen: &Observed) -> Option<Observation> {
 }
 
 fn instances_degraded(valid: &Valid, seen: &Observed) -> Option<Observation> {
-    (0..).zip(&seen.shards).find_map(|(number, shard)| {
-        let unready = plan::unready(shard, valid.instances);
-        (!unready.is_empty()).then(|| {
-            let message = format!(
-                "Not ready: instance {} of {}.{}",
-                list(&unready),
-                valid.shard(number).name,
-                explain(&shard.members.pods, &unready)
-            );
-            Observation::new(Type::Degraded, true, Reason::MembersUnready, message)
-        })
+    let of_shard = |(number, shard)| {
+        let set = valid.shard(number).name;
+        plan::unready(shard, valid.instances).into_iter().map(move |ordinal| names::member(&set, ordinal))
+    };
+    let unready = list((0..).zip(&seen.shards).flat_map(of_shard));
+    (!unready.is_empty()).then(|| {
+        Observation::new(Type::Degraded, true, Reason::MembersUnready, format!("Not ready: {unready}."))
     })
 }
 

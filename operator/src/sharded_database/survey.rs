@@ -16,7 +16,7 @@ use quartet_crds::{
 use super::{LABEL, Observed, Plan, Shard, Valid, instances, moves, routers, secrets, settings, shard};
 use crate::{
     children::{Parent, pod::variable, secrets::admin},
-    members::{hibernate, pods::explain, rollout, volumes::stays},
+    members::{hibernate, rollout, volumes::stays},
     names,
     plan::{Child, IDLE, list},
     reconcile::{Fault, Inputs},
@@ -103,13 +103,12 @@ pub(super) fn conclude(
     let (parent, spec) = (&Parent::of(obj, LABEL), &obj.spec);
     let (mut records, mut versions) = (vec![annotated], BTreeMap::new());
     for (place, (shard, contents)) in answers {
-        let silent: Vec<u16> =
-            shard.members.claims.keys().copied().filter(|it| !contents.contains_key(it)).collect();
+        let is_any_silent = shard.members.claims.keys().any(|ordinal| !contents.contains_key(ordinal));
         if let Some(version) = contents.values().find_map(|it| it.version.as_ref()) {
             versions.insert(*place, version);
-        } else if !silent.is_empty() || contents.is_empty() {
-            let (set, why) = (named(parent, [place]), explain(&shard.members.pods, &silent));
-            return Err((Reason::StartingMembers, format!("Examining the volumes of {set}.{why}")));
+        } else if is_any_silent || contents.is_empty() {
+            let set = named(parent, [place]);
+            return Err((Reason::StartingMembers, format!("Examining the volumes of {set}.")));
         }
         for record in contents.values().filter_map(|it| it.record.clone()) {
             records.push(serde_json::from_value(record).map_err(|error| {

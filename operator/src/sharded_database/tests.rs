@@ -1,6 +1,7 @@
 //! Tests of plans and statuses for different observations.
 
 mod changes;
+mod health;
 mod moves;
 mod rebuild;
 mod users;
@@ -184,7 +185,7 @@ fn the_status_says_what_a_shard_without_a_primary_waits_for() {
         Shard { reports: [(0, waiting)].into(), ..shard("store-shard-1", ["new", "new"], false) };
     seen.shards[1].members.pods.remove(&1);
 
-    let status = status(&store, &seen, 100);
+    let status = health::World::of(store, seen).after(0);
     for r#type in [Type::Available, Type::Ready] {
         let condition = conditions::find(&status.conditions, r#type).unwrap();
         assert!(condition.status == "False" && condition.message.contains(why), "{condition:?}");

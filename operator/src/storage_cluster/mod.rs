@@ -23,6 +23,7 @@ pub use validate::Valid;
 use crate::{
     children::Parent,
     failure::Failure,
+    health::PodHealth,
     kube::Context,
     members::{Members, pods::is_ready},
     names,
@@ -112,6 +113,14 @@ impl Kind for StorageClusters {
             steps.add_left("copies to move", leaving.map(|(_, copies)| copies).sum());
             steps.add_left("copies to make", report.under_replicated);
         }
+    }
+
+    fn health<'a>(obj: &'a StorageCluster, seen: &'a Observed) -> Vec<PodHealth<'a>> {
+        seen.cluster.health(
+            "spec",
+            u16::MAX,
+            obj.status.as_ref().and_then(|status| status.operation.as_ref()),
+        )
     }
 
     async fn call(ctx: &Context, _: &StorageCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -25,7 +25,7 @@ use crate::{
         secrets::{secret, text},
     },
     names,
-    plan::{Child, Deletion, Grounds, IDLE, ObjectKind, Plan, WAITING, member_list},
+    plan::{Child, Deletion, Grounds, IDLE, ObjectKind, Plan, WAITING},
     raft::{self, ClusterView},
     reconcile::Inputs,
 };
@@ -73,7 +73,7 @@ fn step(wanted: u16, view: &ClusterView<'_>, seen: &Observed) -> Plan<Call> {
 }
 
 fn emptying(wanted: u16, view: &ClusterView<'_>) -> String {
-    let what = format!("Removing {}", member_list(&(wanted..view.desired.members).collect::<Vec<_>>()));
+    let what = format!("Removing {}", view.names(&(wanted..view.desired.members).collect::<Vec<_>>()));
     if let Some(why) = &view.hold {
         return format!("{what}. {why}");
     }

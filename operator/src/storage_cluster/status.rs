@@ -12,7 +12,6 @@ use quartet_crds::{
 use super::{LABEL, Observed, StorageClusters, Valid, growth, layout, recorded, refill::Refill, warnings};
 use crate::{
     children::Parent,
-    plan::member_list,
     raft::{
         ClusterView,
         status::{Member, Members, Membership, membership, observations},
@@ -55,6 +54,7 @@ pub(super) fn status(
     StorageClusterStatus {
         tls: crate::security::status(&seen.cluster.members),
         backup: before.backup.clone(),
+        activity: before.activity,
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(verdict.inputs.now)),
         replicas: i32::try_from(seen.cluster.members.pods.len()).unwrap_or(i32::MAX),
@@ -100,7 +100,7 @@ fn add_own(
                     Observation { r#type: Type::Degraded, status: Status::True, ..replicated.clone() };
             }
             (Type::Degraded, Status::False) => {
-                if let Some(warning) = warnings::degraded(&seen.warnings) {
+                if let Some(warning) = warnings::degraded(&view.desired.set.name, &seen.warnings) {
                     *condition = warning;
                 }
             }
@@ -153,7 +153,7 @@ fn fully_replicated(valid: &Valid, view: &ClusterView<'_>, report: Option<&Stora
         let message = format!(
             "Copies that cannot be read: {}, on {}. {}",
             counted(copies.iter().sum()),
-            member_list(&away),
+            view.names(&away),
             missing.unwrap_or_default()
         );
         return is_not(Reason::CopiesUnreachable, message.trim_end());
@@ -213,5 +213,6 @@ fn of_member(member: Member, valid: &Valid, view: &ClusterView<'_>, seen: &Obser
         position: member.position,
         host: member.host,
         version: member.version,
+        last_failure: None,
     }
 }

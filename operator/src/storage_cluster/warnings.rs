@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quartet_client::storage::admin::Warnings;
 use quartet_crds::conditions::{Observation, Reason, Type};
 
-use crate::plan::member_list;
+use crate::names;
 
 /// The reason is that of the most urgent warning, and the message has all.
-pub(super) fn degraded(members: &BTreeMap<u16, Warnings>) -> Option<Observation> {
+pub(super) fn degraded(set: &str, members: &BTreeMap<u16, Warnings>) -> Option<Observation> {
     let mut full = BTreeMap::<&str, Vec<u16>>::new();
     for (ordinal, warnings) in members {
         for what in &warnings.nearly_full {
@@ -17,7 +17,7 @@ pub(super) fn degraded(members: &BTreeMap<u16, Warnings>) -> Option<Observation>
     }
     let mut sentences: Vec<String> = full
         .iter()
-        .map(|(what, ordinals)| format!("Over 90 % of the {what} in use on {}.", member_list(ordinals)))
+        .map(|(what, ordinals)| format!("Over 90 % of the {what} in use on {}.", names::pods(set, ordinals)))
         .collect();
     if !full.is_empty() {
         let advice = "Uploads are refused at 100 %. Delete files, or increase spec.storage.size (for names, the \

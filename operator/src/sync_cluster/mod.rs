@@ -16,6 +16,7 @@ use crate::{
         pod::{refresh_mounts, with_certificates},
     },
     failure::Failure,
+    health::PodHealth,
     kube::Context,
     members,
     progress::Steps,
@@ -141,6 +142,10 @@ impl Kind for SyncClusters {
         seen.add_progress(steps);
     }
 
+    fn health<'a>(obj: &'a SyncCluster, seen: &'a Observed) -> Vec<PodHealth<'a>> {
+        seen.health("spec", u16::MAX, obj.status.as_ref().and_then(|status| status.operation.as_ref()))
+    }
+
     async fn call(ctx: &Context, _: &SyncCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {
         raft::call(ctx, seen, call).await
     }
@@ -157,6 +162,7 @@ impl Kind for SyncClusters {
         SyncClusterStatus {
             tls: security::status(&seen.members),
             backup: before.backup.clone(),
+            activity: before.activity,
             observed_generation: generation,
             conditions: conditions::update(
                 &before.conditions,
@@ -246,6 +252,7 @@ fn of_member(member: Member) -> MemberStatus {
         position: member.position,
         host: member.host,
         version: member.version,
+        last_failure: None,
     }
 }
 

@@ -204,7 +204,7 @@ fn running_servers_stop_before_a_manual_recovery() {
         set_bootstrap_from(&mut cluster, chosen);
         let plan = cluster.plan();
         assert_eq!(plan.delete.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["shop-2"], "{plan}");
-        assert!(plan.calls.is_empty() && plan.message.contains("those of members 2"), "{plan}");
+        assert!(plan.calls.is_empty() && plan.message.contains("those of shop-2"), "{plan}");
         cluster.settle();
         assert!(cluster.is_of(3));
         assert_ne!(cluster.pods[&2].uid, uid);

@@ -23,8 +23,8 @@ pub use view::ClusterView;
 use super::{Call, LiveCluster, MEMBER, build, import, validate::Valid};
 use crate::{
     children::{claim, secrets::admin},
-    members::{hibernate, pods::explain, rollout, volumes},
-    plan::{self, Child, Deletion, Grounds, IDLE, ObjectKind, list},
+    members::{hibernate, rollout, volumes},
+    plan::{self, Child, Deletion, Grounds, IDLE, ObjectKind},
     reconcile::Inputs,
 };
 
@@ -130,8 +130,8 @@ fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) 
 
 /// Waits until these members are Synced. `what` happens then.
 fn wait_for_synced(view: &ClusterView<'_>, reason: Reason, what: &str, unsynced: &[u16]) -> Plan {
-    let why = explain(&view.seen.members.pods, unsynced);
-    Plan::wait(reason, format!("{what} when members {} are Synced.{why}", list(unsynced)))
+    let verb = if unsynced.len() == 1 { "is" } else { "are" };
+    Plan::wait(reason, format!("{what} when {} {verb} Synced.", view.names(unsynced)))
 }
 
 /// The member of an operation.

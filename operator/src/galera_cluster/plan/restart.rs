@@ -24,7 +24,7 @@ use super::{ClusterView, Plan, drain, subject, wait_for_synced};
 use crate::{
     galera_cluster::status::PLAIN_GALERA,
     members::rollout::{self, outdated, restart as deletion},
-    plan::{Deletion, list},
+    plan::Deletion,
 };
 
 pub(super) fn replace_dead(view: &ClusterView<'_>) -> Option<Plan> {
@@ -54,9 +54,9 @@ pub(super) fn stop_servers(view: &ClusterView<'_>, running: &[u16], bootstrapped
     let delete: Vec<Deletion> = running.iter().find_map(stays).map(deletion).unwrap_or_default();
     let message = format!(
         "{} will start a new history, as set in spec.recovery.bootstrapFrom. First stopping the servers without a \
-         Primary component, those of members {}.",
+         Primary component, those of {}.",
         view.name(bootstrapped),
-        list(running)
+        view.names(running)
     );
     Plan::wait(Reason::Recovering, message).deleting(delete)
 }

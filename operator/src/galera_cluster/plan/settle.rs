@@ -6,9 +6,9 @@ use quartet_crds::conditions::Reason;
 use super::{ClusterView, Plan};
 use crate::{
     galera_cluster::build::settings,
-    members::{pods::explain, rollout, volumes},
+    members::{rollout, volumes},
     names,
-    plan::{IDLE, WAITING, close, list},
+    plan::{IDLE, WAITING, close},
 };
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
@@ -29,18 +29,13 @@ fn members(view: &ClusterView<'_>) -> Option<Plan> {
         return None;
     }
 
-    let details = view.messages(&unsynced);
     let sentence =
         |ordinal: &u16| Some(format!("{} {}.", view.name(*ordinal), part_in_join(view, *ordinal)?));
     if let Some(sentences) = unsynced.iter().map(sentence).collect::<Option<Vec<_>>>() {
-        return Some(Plan::wait(Reason::Joining, sentences.join(" ") + &details));
+        return Some(Plan::wait(Reason::Joining, sentences.join(" ")));
     }
 
-    let message = format!(
-        "Members {} are not Synced, or not ready.{}{details}",
-        list(&unsynced),
-        explain(&view.seen.members.pods, &unsynced)
-    );
+    let message = format!("Waiting for {} to become Synced and ready.", view.names(&unsynced));
     Some(Plan::wait(Reason::MembersUnready, message).after(WAITING))
 }
 

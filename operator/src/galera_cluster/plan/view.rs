@@ -60,6 +60,10 @@ impl<'a> ClusterView<'a> {
         names::member(&self.valid.parent.name, ordinal)
     }
 
+    pub(crate) fn names(&self, ordinals: &[u16]) -> String {
+        names::pods(&self.valid.parent.name, ordinals)
+    }
+
     /// The messages that these members report, as sentences.
     pub fn messages(&self, ordinals: &[u16]) -> String {
         let messages = ordinals.iter().filter_map(|ordinal| {
@@ -266,7 +270,6 @@ impl<'a> ClusterView<'a> {
         if self.is_stepped_over(ordinal) {
             return MemberEvidence::SteppedOver;
         }
-        let why = pods::problem(self.pod(ordinal)).map(|why| format!("{}: {why}.", self.name(ordinal)));
-        MemberEvidence::Unreachable(why.unwrap_or_default())
+        MemberEvidence::Unreachable
     }
 }

@@ -77,7 +77,8 @@ fn member_status(view: &ClusterView<'_>, before: &GaleraClusterStatus, ordinal: 
             let written = last.and_then(|last| last.volume_used_percent);
             let volume_used_percent =
                 volume_used_percent(report.disk_free_bytes, report.disk_total_bytes, written);
-            MemberStatus { host, claim, volume_used_percent, ..from_report(view, report) }
+            let last_failure = last.and_then(|last| last.last_failure.clone());
+            MemberStatus { host, claim, volume_used_percent, last_failure, ..from_report(view, report) }
         }
         // It may still have the data that it reported last.
         (None, Some(last)) => MemberStatus {
@@ -108,6 +109,7 @@ fn member_status(view: &ClusterView<'_>, before: &GaleraClusterStatus, ordinal: 
             host,
             version: None,
             message: None,
+            last_failure: None,
         },
     }
 }
@@ -133,6 +135,7 @@ fn from_report(view: &ClusterView<'_>, report: &MemberReport) -> MemberStatus {
         host: None,
         version: server.map(|server| server.version.clone()),
         message: report.message.clone(),
+        last_failure: None,
     }
 }
 

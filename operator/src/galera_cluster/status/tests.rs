@@ -49,7 +49,7 @@ fn the_status_says_whether_the_only_donor_serves() {
 
     for (serves, reason, words) in [
         (true, "Joining", "shop-0 is a donor. shop-1 is joining. shop-2 is waiting to join."),
-        (false, "MembersUnready", "are not Synced"),
+        (false, "MembersUnready", "to become Synced"),
     ] {
         let mut seen = cluster.seen();
         let roles = [galera::MemberState::Donor, galera::MemberState::Joining, galera::MemberState::Waiting];
@@ -113,7 +113,10 @@ fn a_nearly_full_volume_is_reported_once() {
     for r#type in [Type::Degraded, Type::Ready] {
         let (_, reason, message) = condition(&status, r#type);
         assert_eq!(reason, "VolumeNearlyFull");
-        assert!(message.contains("members 0, 1 and 2") && message.contains("spec.storage.size"), "{message}");
+        assert!(
+            message.contains("shop-0, shop-1 and shop-2") && message.contains("spec.storage.size"),
+            "{message}"
+        );
     }
     assert_eq!(condition(&status, Type::Available).0, "True");
     cluster.own.free_bytes = 1024;

@@ -77,7 +77,7 @@ async fn a_pod_is_stopped_only_if_it_can_return() {
     let event = json!({"metadata": {"name": "a"}, "type": "Warning", "note": "exceeded quota: team"});
     namespace.api.put("/apis/events.k8s.io/v1/namespaces/default/events/a", event);
     namespace.operate().await;
-    assert!(namespace.condition("Ready").ends_with("StatefulSet demo: exceeded quota: team"));
+    assert!(namespace.condition("Ready").contains("StatefulSet demo: exceeded quota: team"));
 }
 
 #[tokio::test]

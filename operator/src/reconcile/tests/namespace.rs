@@ -47,6 +47,8 @@ pub(super) struct Namespace {
     pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
     /// What all members with an address say about themselves.
     pub(super) about: Arc<Mutex<Description>>,
+    /// Their answers on other paths.
+    pub(super) answers: Arc<Mutex<BTreeMap<&'static str, Value>>>,
     pub(super) watches: Watches,
     pub(super) reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
 }
@@ -90,7 +92,17 @@ impl Namespace {
         let about = Arc::<Mutex<Description>>::default();
         let shared = about.clone();
         let describe = move || std::future::ready(Json(shared.lock().unwrap().clone()));
-        let routes = Router::new().route(CONTENTS_PATH, get(contents)).route(about::PATH, get(describe));
+        let answers = Arc::<Mutex<BTreeMap<&str, Value>>>::default();
+        let shared = answers.clone();
+        let answer = move |uri: Uri| {
+            std::future::ready(
+                shared.lock().unwrap().get(uri.path()).cloned().map(Json).ok_or(StatusCode::NOT_FOUND),
+            )
+        };
+        let routes = Router::new()
+            .route(CONTENTS_PATH, get(contents))
+            .route(about::PATH, get(describe))
+            .fallback(answer);
         tokio::spawn(axum::serve(listener, routes).into_future());
         let members =
             AdminClient::with(quartet_client::http().proxy(proxy), "http", Duration::from_mins(1)).unwrap();
@@ -98,6 +110,7 @@ impl Namespace {
         Self {
             watches: Watches::start(&ctx.cache),
             about,
+            answers,
             api,
             ctx,
             path,

@@ -18,9 +18,9 @@ use serde_json::json;
 
 use super::{Observed, Shard, Valid};
 use crate::{
-    members::{pods::explain, rollout, volumes::is_bound},
+    members::{rollout, volumes::is_bound},
     names,
-    plan::{IDLE, Record, list},
+    plan::{IDLE, Record},
     raft::{self, ClusterView, Plan},
 };
 
@@ -97,11 +97,8 @@ fn wait_for_routers(view: &ClusterView<'_>) -> Option<Plan> {
     let (set, members) = (&view.desired.set.name, &view.seen.members);
     let silent: Vec<u16> = (0..view.desired.members).filter(|k| view.seen.report(*k).is_none()).collect();
     if !silent.is_empty() {
-        let pods = list(silent.iter().map(|ordinal| names::member(set, *ordinal)));
-        return Some(rebuilding(&format!(
-            "waiting for {pods} to report.{}",
-            explain(&members.pods, &silent)
-        )));
+        let pods = names::pods(set, &silent);
+        return Some(rebuilding(&format!("waiting for {pods} to report.")));
     }
     let is_foreign =
         |report: &&MemberReport| report.cluster.is_some() && report.cluster != view.recorded.cluster;
@@ -132,10 +129,9 @@ fn wait_for_shard(
     let silent: Vec<u16> =
         all.filter(|k| shard.report(*k).is_none_or(|it| it.incarnation.is_empty())).collect();
     if !silent.is_empty() {
-        let pods = list(silent.iter().map(|ordinal| names::member(&set, *ordinal)));
-        let why = explain(&members.pods, &silent);
+        let pods = names::pods(&set, &silent);
         return Some(rebuilding(&format!(
-            "waiting for {pods} to report. It may have been the last primary.{why}"
+            "waiting for {pods} to report. It may have been the last primary."
         )));
     }
     if status.shards.iter().any(|known| known.name == set && known.term == 0) {

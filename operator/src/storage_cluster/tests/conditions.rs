@@ -56,7 +56,7 @@ fn copies_of_a_member_that_is_away_or_empty_do_not_count() {
     {
         assert_eq!(
             replicated(&cluster),
-            format!("False CopiesUnreachable: {refill}Copies that cannot be read: 6, on member 2.")
+            format!("False CopiesUnreachable: {refill}Copies that cannot be read: 6, on files-2.")
         );
     }
     assert!(replicated(&reporting(|_| {}).cut(1).cut(2).later()).starts_with("Unknown CopiesUnknown"));
@@ -78,7 +78,7 @@ fn warnings_of_members_are_shown_and_ready_stays_true() {
     cluster.own.state.warnings.entry(2).or_default().nearly_full = vec!["inodes".into()];
     let (status, reason, message) = condition(&cluster.status().conditions, Type::Degraded);
     assert_eq!([status, reason], ["True", "VolumeNearlyFull"]);
-    assert!(message.contains("inodes in use on member 2.") && message.ends_with("logs."), "{message}");
+    assert!(message.contains("inodes in use on files-2.") && message.ends_with("logs."), "{message}");
     assert_eq!(cluster.condition(Type::Ready).0, "True");
     cluster.own.state.warnings.clear();
     assert_eq!(cluster.condition(Type::Degraded).0, "False");

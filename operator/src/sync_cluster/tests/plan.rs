@@ -188,7 +188,7 @@ fn empty_members_never_become_a_majority() {
     let mut cluster = cluster().three_members().wiped(0).wiped(2).later();
     let plan = cluster.plan();
     assert_reason(&plan, Reason::QuorumLost);
-    assert!(!plan.has_steps() && plan.message.contains("0 and 2"), "{plan}");
+    assert!(!plan.has_steps() && plan.message.contains("demo-0 and demo-2"), "{plan}");
     for _ in 0..30 {
         assert!(!cluster.reconcile(ALL).has_steps());
         cluster.tick();

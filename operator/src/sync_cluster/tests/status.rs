@@ -37,7 +37,7 @@ fn a_member_of_another_cluster_is_reported() {
     let cluster = cluster.later();
     let status = cluster.status();
     assert_eq!(condition(&status, Type::Degraded).1, "ForeignMember");
-    assert!(condition(&status, Type::Degraded).2.contains("member 2"));
+    assert!(condition(&status, Type::Degraded).2.contains("demo-2"));
 }
 
 #[test]

@@ -46,8 +46,8 @@ pub(crate) struct Evidence<'a> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum MemberEvidence {
-    /// It does not respond. It may be running, and may hold newer data. Contains the cause, if known.
-    Unreachable(String),
+    /// It does not respond. It may be running, and may hold newer data.
+    Unreachable,
     /// Its claim was never bound to a volume, so it has no data.
     NoVolume,
     /// It does not respond, and did not when a manual recovery started the recorded history. It has no data of this
@@ -154,9 +154,8 @@ fn create(evidence: &Evidence<'_>) -> Decision {
     let missing = evidence.ordinals(|member| member.report().is_none());
     if !missing.is_empty() {
         let message = format!(
-            "Waiting for {}: the cluster is created when all members have reported that their volumes are empty.{}",
-            evidence.names(&missing),
-            evidence.reasons()
+            "Waiting for {}: the cluster is created when all members have reported that their volumes are empty.",
+            evidence.names(&missing)
         );
         return Decision::Wait { reason: Reason::StartingMembers, message };
     }
@@ -317,7 +316,7 @@ impl Evidence<'_> {
     }
 
     fn unreachable(&self) -> Vec<u16> {
-        self.ordinals(|member| matches!(member, MemberEvidence::Unreachable(_)))
+        self.ordinals(|member| matches!(member, MemberEvidence::Unreachable))
     }
 
     /// Members that certainly have no usable data of this history.
@@ -327,7 +326,7 @@ impl Evidence<'_> {
                 report.state == MemberState::Unusable
                     || report.position.is_none_or(|position| position.cluster != cluster)
             }
-            MemberEvidence::Unreachable(_) => false,
+            MemberEvidence::Unreachable => false,
             MemberEvidence::NoVolume | MemberEvidence::SteppedOver => true,
         })
     }
@@ -348,20 +347,6 @@ impl Evidence<'_> {
         }
         let held = list(held);
         format!(" Complete, but marked as inconsistent: {held}. Only spec.recovery.bootstrapFrom can use it.")
-    }
-
-    /// Why members do not respond, if known.
-    pub(super) fn reasons(&self) -> String {
-        let mut reasons: Vec<&str> = Vec::new();
-        for member in &self.members {
-            if let MemberEvidence::Unreachable(why) = member
-                && !why.is_empty()
-                && !reasons.contains(&why.as_str())
-            {
-                reasons.push(why);
-            }
-        }
-        reasons.iter().fold(String::new(), |text, why| format!("{text} {}", why.trim()))
     }
 
     /// The messages of these members, in parentheses.

@@ -42,11 +42,10 @@ pub(super) fn wait_for(
     best: Option<(u16, Position)>,
 ) -> Decision {
     let message = format!(
-        "Waiting for {}, which may have newer data or still be running.{} Check the pods and nodes. If a volume is \
+        "Waiting for {}, which may have newer data or still be running. Check the pods and nodes. If a volume is \
          lost, delete its claim and pod, but first make sure that its node is off or its server has stopped: it may \
          be serving clients. {}",
         evidence.names(unreachable),
-        evidence.reasons(),
         manual_recovery_hint(evidence, best)
     );
     Decision::Wait { reason: Reason::WaitingForMembers, message }

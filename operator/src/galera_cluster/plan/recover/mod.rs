@@ -331,9 +331,9 @@ fn older_volumes(view: &ClusterView<'_>) -> Option<Plan> {
     let older = volumes::with_unknown_data(&view.seen.members, view.valid.replicas, view.created.as_ref());
     let highest = older.last()?;
     let message = format!(
-        "There are older volumes of members {}, which may have newer data. Set spec.replicas to {} to use them, or \
+        "There are older volumes of {}, which may have newer data. Set spec.replicas to {} to use them, or \
          create the resource under another name to start without them.",
-        list(&older),
+        view.names(&older),
         highest + 1 + highest % 2
     );
     Some(Plan::wait(Reason::ForeignMember, message).after(RECHECK_BLOCKED))

@@ -56,11 +56,7 @@ fn member_states() -> Vec<MemberEvidence> {
         Donor, Empty, Examining, Failed, Initialising, Joining, NonPrimary, Stopping, Synced, Unusable,
         Waiting,
     };
-    let mut all = vec![
-        MemberEvidence::Unreachable(String::new()),
-        MemberEvidence::NoVolume,
-        MemberEvidence::SteppedOver,
-    ];
+    let mut all = vec![MemberEvidence::Unreachable, MemberEvidence::NoVolume, MemberEvidence::SteppedOver];
     let positions =
         [at(OURS, HIGHEST - 1), at(OURS, HIGHEST), at(OURS, HIGHEST + 1), at(FOREIGN, HIGHEST + 1)].map(Some);
     for state in [Empty, Examining, Initialising, Unusable, Joining, Stopping] {
@@ -131,7 +127,7 @@ fn permission_is_given_only_if_no_data_can_be_lost() {
             (running.clone().count(), running.filter_map(|report| report.component_size).min());
         assert!(least.is_none_or(|least| usize::try_from(least).unwrap() >= count), "{what}");
         for member in &members {
-            assert!(!matches!(member, MemberEvidence::Unreachable(_)), "{what}");
+            assert!(!matches!(member, MemberEvidence::Unreachable), "{what}");
             let Some(report) = member.report() else { continue };
             let is_ahead =
                 report.position.is_some_and(|held| held.cluster == OURS && held.seqno > position.seqno);
@@ -183,7 +179,7 @@ fn every_message_names_a_member_and_what_to_do() {
 /// A member that does not respond may have newer data, whatever the others report.
 #[test]
 fn members_that_do_not_respond_are_waited_for_and_named() {
-    let unreachable = |member: &MemberEvidence| matches!(member, MemberEvidence::Unreachable(_));
+    let unreachable = |member: &MemberEvidence| matches!(member, MemberEvidence::Unreachable);
     for members in combinations().filter(|members| members.iter().any(unreachable)) {
         match decide(&evidence(&members, Some(OURS), Some(HIGHEST))) {
             Decision::Primary => {}
@@ -208,7 +204,7 @@ fn a_manual_recovery_ignores_members_that_do_not_respond_only_once() {
             decide(&Evidence { bootstrap_from, begun_from, ..evidence(&members, Some(FOREIGN), None) })
         };
         let (first, second) = (decided(None), decided(Some(position)));
-        if members.iter().any(|member| matches!(member, MemberEvidence::Unreachable(_))) {
+        if members.iter().any(|member| matches!(member, MemberEvidence::Unreachable)) {
             once += u32::from(matches!(first, Decision::NewHistory { .. }));
             assert!(!matches!(second, Decision::NewHistory { .. }), "{members:?}: {second:?}");
         } else {
@@ -307,7 +303,7 @@ fn existing_volumes_are_adopted_if_they_have_the_same_history() {
     let two = first(&[waiting(OURS, 5), empty.clone(), waiting(FOREIGN, 7)]);
     let Decision::Blocked { reason: Reason::ForeignMember, message } = two else { panic!("{two:?}") };
     assert!(message.contains("shop-0 at 00000000-0000-0000-0000-00000000000a:5"), "{message}");
-    let unreachable = MemberEvidence::Unreachable(String::new());
+    let unreachable = MemberEvidence::Unreachable;
     assert!(matches!(first(&[waiting(OURS, 5), empty, unreachable]), Decision::Wait { .. }));
 }
 

@@ -178,7 +178,7 @@ fn a_member_that_gets_permission_has_all_acknowledged_data() {
                 .enumerate()
                 .map(|(member, state)| match state {
                     0 => MemberEvidence::Reported(history.report(member, MemberState::Waiting)),
-                    1 => MemberEvidence::Unreachable(String::new()),
+                    1 => MemberEvidence::Unreachable,
                     2 => data_lost(),
                     3 => {
                         let report = history.report(member, MemberState::Waiting);
@@ -206,7 +206,7 @@ fn a_member_outside_the_last_primary_component_is_not_waited_for() {
     let waiting = |member| MemberEvidence::Reported(history.report(member, MemberState::Waiting));
     let decided = |members: &[MemberEvidence]| decide(&evidence(members, Some(OURS), None));
     let grant = |ordinal| Decision::Grant { ordinal, position: Some(at(OURS, 3)) };
-    let unreachable = || MemberEvidence::Unreachable(String::new());
+    let unreachable = || MemberEvidence::Unreachable;
     for lost in [unreachable(), reported(MemberState::Failed, None)] {
         assert_eq!(decided(&[waiting(0), waiting(1), lost.clone()]), grant(0));
         let survivor = MemberEvidence::Reported(history.report(1, MemberState::NonPrimary));

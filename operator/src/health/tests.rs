@@ -1,0 +1,54 @@
+use k8s_openapi::api::core::v1::Pod;
+use quartet_crds::conditions::MESSAGE_LENGTH;
+
+use super::{Answer, PodHealth, Standing, causes};
+use crate::{galera_cluster, status::KEEP_DATA, storage_cluster};
+
+#[test]
+fn causes_never_displace_the_advice_or_its_warning() {
+    let pod = Pod::default();
+    let messages: Vec<String> =
+        (0..40).map(|number| format!("delete the claim {}", "ü".repeat(number % 5))).collect();
+    let mut pods = Vec::new();
+    for (number, message) in messages.iter().enumerate() {
+        let answer = Answer { standing: Standing::Waiting, message: Some(message), is_draining: false };
+        pods.push(PodHealth {
+            name: format!("demo-{number}"),
+            answer: Some(answer),
+            ..PodHealth::of_pod(&pod, "spec")
+        });
+    }
+
+    for length in (1..=MESSAGE_LENGTH).step_by(11) {
+        let advice = ".".repeat(length);
+        let whole = causes::appended(&advice, &pods);
+        assert!(whole.starts_with(&advice) && whole.chars().count() <= MESSAGE_LENGTH, "{whole}");
+        assert!(whole == advice || whole.ends_with(KEEP_DATA), "{whole}");
+        assert!(length > 1 || whole.contains(" and 6 more."), "{whole}");
+    }
+}
+
+#[test]
+fn a_lost_writer_is_a_failover_and_a_restarted_one_a_switchover() {
+    let mut cluster = galera_cluster::fixture::cluster().settled();
+    cluster.lose_host(0);
+    cluster.rounds(4);
+    cluster.cut.clear();
+    cluster.settle();
+    assert!(
+        cluster.told.has("Failover", "shop-1 replaced shop-0 as the writer"),
+        "{:?}",
+        cluster.told.events
+    );
+
+    cluster.change(|spec| spec.image = Some("other:1".to_owned()));
+    cluster.settle();
+    assert_eq!(cluster.told.reasons(), ["Failover", "Switchover"]);
+}
+
+#[test]
+fn a_member_of_a_raft_group_that_lost_its_data_gets_a_full_copy() {
+    let cluster = storage_cluster::tests::cluster().three_members().wiped(1).settled();
+    assert_eq!(cluster.told.reasons(), ["FullCopy"]);
+    assert!(cluster.told.has("FullCopy", "files-1"));
+}
