@@ -7,6 +7,7 @@ mod dialog;
 mod forward;
 mod kubectl;
 mod objects;
+mod progress;
 mod promote;
 mod redact;
 mod report;

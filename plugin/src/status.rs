@@ -5,10 +5,11 @@ use std::io::{ErrorKind, Write};
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
 use quartet_input::terminal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::kubectl::list;
 use crate::objects;
+use crate::progress;
 use crate::resource::Resource;
 
 const MEMBER_FIELDS: [&str; 10] = [
@@ -42,8 +43,10 @@ pub(crate) async fn describe(resource: &Resource) -> Result<String> {
     let parts = [
         headline(resource),
         pods.as_deref().and_then(contradiction).unwrap_or_default(),
+        table(&progress::rows(&resource.object["status"]), &["task", "pod", "startedAt", "progress"]),
         table(conditions, &["type", "status", "reason", "message"]),
         members(resource),
+        history(&resource.object["status"]),
         details(resource)?,
         backups(resource),
         children.unwrap_or_else(|error| format!("Pods and volumes are unknown: {error:#}")),
@@ -55,10 +58,31 @@ pub(crate) async fn describe(resource: &Resource) -> Result<String> {
 
 /// A table of the members, or of the instances of all shards.
 pub(crate) fn members(resource: &Resource) -> String {
-    let status = &resource.object["status"];
-    let instances = list(&status["shards"]).iter().flat_map(|shard| list(&shard["instances"]));
-    let rows: Vec<_> = list(&status["members"]).iter().chain(instances).cloned().collect();
+    let rows: Vec<_> = listed(&resource.object["status"]).cloned().collect();
     table(&rows, &MEMBER_FIELDS)
+}
+
+fn listed(status: &Value) -> impl Iterator<Item = &Value> {
+    let instances = list(&status["shards"]).iter().flat_map(|shard| list(&shard["instances"]));
+    list(&status["members"]).iter().chain(instances)
+}
+
+/// The members' last failures and the shards' last changes of primary, the oldest first.
+fn history(status: &Value) -> String {
+    let failures = listed(status).filter_map(|member| {
+        let failure = member.get("lastFailure")?;
+        Some(json!({"at": failure["at"], "pod": member["name"], "happened": failure["message"]}))
+    });
+    let changes = list(&status["shards"]).iter().filter_map(|shard| {
+        let change = shard.get("lastPrimaryChange")?;
+        let how = if change["planned"] == true { "switchover" } else { "failover" };
+        let happened = format!("became the primary in a {how} from {}", change["from"].as_str()?);
+        Some(json!({"at": change["at"], "pod": change["to"], "happened": happened}))
+    });
+
+    let mut rows: Vec<_> = failures.chain(changes).collect();
+    rows.sort_by(|left, right| left["at"].as_str().cmp(&right["at"].as_str()));
+    table(&rows, &["at", "pod", "happened"])
 }
 
 fn headline(resource: &Resource) -> String {
@@ -74,7 +98,7 @@ fn headline(resource: &Resource) -> String {
 /// Empty if the resource is not Degraded, or if Ready says the same.
 fn problem(resource: &Resource) -> String {
     let degraded = resource.explain("Degraded");
-    if resource.holds("Degraded") && degraded != resource.explain("Ready") {
+    if resource.holds("Degraded") && !resource.explain("Ready").starts_with(&degraded) {
         format!(" Problem: {degraded}")
     } else {
         String::new()
@@ -138,7 +162,6 @@ fn table(rows: &[Value], fields: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use serde_json::json;
 
     use super::*;
     use crate::args::Args;
@@ -166,6 +189,21 @@ mod tests {
         ] {
             assert_eq!(line, format!("StorageCluster shop/files is {end}"));
         }
+    }
+
+    #[test]
+    fn failures_and_changes_of_primary_are_listed_in_order() {
+        let failed = json!({"name": "a-0", "lastFailure": {"at": "03", "message": "out of memory"}});
+        let change = json!({"at": "02", "from": "a-0", "to": "a-1", "planned": false});
+        let status =
+            json!({"shards": [{"instances": [failed, {"name": "a-1"}], "lastPrimaryChange": change}]});
+        let lines = [
+            "AT   POD   HAPPENED",
+            "02   a-1   became the primary in a failover from a-0",
+            "03   a-0   out of memory",
+        ];
+        assert_eq!(history(&status).lines().collect::<Vec<_>>(), lines);
+        assert_eq!(history(&json!({"members": [{"name": "a-0"}]})).trim(), "");
     }
 
     #[test]
