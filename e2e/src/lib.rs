@@ -33,6 +33,7 @@ mod storage_cluster;
 mod subject;
 mod sync_cluster;
 mod test;
+mod told;
 mod turn;
 
 use std::process::ExitCode;

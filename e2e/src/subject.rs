@@ -42,18 +42,18 @@ pub trait Kind:
 /// The fields that the statuses of all kinds have.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct CommonStatus {
+pub struct CommonStatus {
     observed_generation: Option<i64>,
     #[serde(default)]
     conditions: Vec<Condition>,
 }
 
 impl CommonStatus {
-    fn of(status: &impl Serialize) -> Result<Self> {
+    pub fn of(status: &impl Serialize) -> Result<Self> {
         Ok(serde_json::from_value(serde_json::to_value(status)?)?)
     }
 
-    fn condition(&self, kind: &str) -> Result<&Condition> {
+    pub fn condition(&self, kind: &str) -> Result<&Condition> {
         let mut all = self.conditions.iter();
         all.find(|condition| condition.type_ == kind).with_context(|| format!("no condition {kind} yet"))
     }

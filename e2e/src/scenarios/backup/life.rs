@@ -16,6 +16,7 @@ use crate::faults::{Fault, operator, process};
 use crate::stage::Stage;
 use crate::storage_cluster;
 use crate::subject::{Kind, Subject, is};
+use crate::told::Told;
 use crate::wait::until;
 
 const REPLICAS: u16 = 3;
@@ -63,7 +64,7 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
     println!("    {}: {} bytes, {}: {} bytes", first.name, first.bytes, second.name, second.bytes);
     let is_small = usize::try_from(second.bytes)? < (MEBIBYTES << 20) * 3 / 2;
     ensure!(is_small || !S::IS_INCREMENTAL, "the second backup has sent old data again");
-    steps::event(&cluster, "BackedUp", &second.name).await?;
+    cluster.tells(Told::Event("BackedUp"), &[&second.name]).await?;
 
     let third = step("interrupted backup repeated", life.interrupt_backup::<S>(&cluster)).await?;
     step("old backup removed", life.is_removed(&cluster, &first.name)).await?;
@@ -103,7 +104,7 @@ pub(super) fn step<T>(
 
 async fn wrong_key_is_reported<K: Kind>(cluster: &Subject<K>) -> Result<()> {
     steps::refused(cluster, ("BackedUp", "BackupFailed"), &[WRONG_KEY]).await?;
-    steps::event(cluster, "BackupFailed", WRONG_KEY).await?;
+    cluster.tells(Told::Event("BackupFailed"), &[WRONG_KEY]).await?;
     steps::metrics(cluster, false, None).await?;
     let status = cluster.ready(SOON).await?;
     is(&status, "BackedUp", "False", "BackupFailed")?;
@@ -124,7 +125,7 @@ impl Life {
         .await?;
         self.kill(&format!("{}-{}", S::TAKERS, running.member)).await?;
         paused.heal().await?;
-        steps::event(cluster, "BackupFailed", &running.name).await?;
+        cluster.tells(Told::Event("BackupFailed"), &[&running.name]).await?;
         let repeated = steps::backed_up(cluster, Some(&request), BACKUP_DEADLINE).await?;
         cluster.ready(READY_DEADLINE).await?;
         self.is_removed(cluster, &running.name).await?;
@@ -168,7 +169,7 @@ impl Life {
         let restore = backups(&cluster.ready(READY_DEADLINE).await?)?.restore.context("no status.restore")?;
         self.stage.wait_pod(S::RESTORER, Some(&killed), READY_DEADLINE).await?;
         ensure!(restore.completed_at.is_some(), "Ready before the restore is complete: {restore:?}");
-        steps::event(&cluster, "Restored", &wanted.name).await?;
+        cluster.tells(Told::Event("Restored"), &[&wanted.name]).await?;
         Ok(cluster)
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
-use k8s_openapi::api::events::v1::Event;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use quartet_crds::common::{BackupStatus, StoredBackup};
@@ -83,21 +82,6 @@ pub(super) async fn refused<K: Kind>(
     let status = cluster.wait_status(reason, SOON, |status| message(status).map(drop)).await?;
     println!("    {reason}: {}", message(&status)?);
     Ok(())
-}
-
-pub(in crate::scenarios) async fn event<K: Kind>(
-    cluster: &Subject<K>,
-    reason: &str,
-    part: &str,
-) -> Result<()> {
-    until(&format!("an event {reason} with \"{part}\""), SOON, async || {
-        let events = cluster.stage.api::<Event>().list(&ListParams::default()).await?.items;
-        let with_reason = events.into_iter().filter(|event| event.reason.as_deref() == Some(reason));
-        let notes: Vec<_> = with_reason.filter_map(|event| event.note).collect();
-        ensure!(notes.iter().any(|note| note.contains(part)), "there are {notes:?}");
-        Ok(())
-    })
-    .await
 }
 
 /// Waits for the resource's metrics at the operator's leader.

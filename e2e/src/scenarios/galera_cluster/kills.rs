@@ -11,6 +11,7 @@ use super::stand::{LoadedCluster, MEMBERS, SERVER, SOON, Victims, all_except};
 use crate::faults::process;
 use crate::galera_cluster::StateTransfer;
 use crate::stage::Stage;
+use crate::told::Told;
 
 const GAP_MAX: Duration = Duration::from_secs(2);
 /// Usually 1 to 7 s; 21 s if a member restarts before the survivor has noticed the crash.
@@ -30,6 +31,7 @@ pub(super) async fn writer(stage: Stage) -> Result<()> {
     let since = test.kill(Victims::Containers, [writer]).await?;
     test.writable("the writer killed", since, WRITABLE_WITHIN).await?;
     test.wait_recovered().await?;
+    test.cluster.tells(Told::Event("ServerCrashed"), &[&test.cluster.pod(writer), "code 137"]).await?;
     test.finish().await.map(drop)
 }
 
@@ -107,7 +109,9 @@ async fn one_killed(test: &LoadedCluster, victim: u16, victims: Victims, what: &
     println!("    {what}: a client waited at most {waited:.2?}; state transfer: {transfer:?}");
     ensure!(waited <= test.cluster.stage.speed_limit(GAP_MAX), "a client waited for {waited:?}: {slowest}");
     ensure!(transfer != StateTransfer::Sst, "the member got an SST instead of an IST");
-    Ok(())
+
+    let what_ended = if matches!(victims, Victims::Servers) { "MariaDB" } else { "the container" };
+    test.cluster.tells(Told::Event("ServerCrashed"), &[&test.cluster.pod(victim), what_ended]).await
 }
 
 async fn two_killed(test: &LoadedCluster, survivor: u16, victims: Victims, apart: Duration) -> Result<()> {

@@ -11,6 +11,7 @@ use super::stand::{LoadedCluster, MEMBERS, RECOVERY_DEADLINE, Victims, all_excep
 use crate::cluster::ready;
 use crate::faults::hosts::{power_off, start_again};
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 /// The longest failover for one surviving member.
@@ -49,6 +50,9 @@ async fn crash_without(
     test.cluster.synced(all_except(away), RECOVERY_DEADLINE).await?;
     // Kubernetes then removes the host's proxies from the Service.
     wait_not_ready(test, &host).await?;
+    test.cluster
+        .tells(Told::Ready, &[&test.cluster.pod(away), &format!("node {host} is unreachable")])
+        .await?;
     test.load.wait_served(RECOVERY_DEADLINE).await?;
 
     let since = test.kill(Victims::Servers, crashed).await?;

@@ -11,6 +11,7 @@ use crate::faults::{Fault, process};
 use crate::galera_cluster::Cluster;
 use crate::load::bank::Options;
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 /// Longer than the group needs to remove an unreachable member (15 s).
@@ -84,6 +85,8 @@ pub(super) async fn no_majority(stage: Stage) -> Result<()> {
         cut.heal().await?;
     }
     test.wait_recovered().await?;
+    test.cluster.tells(Told::Event("Unavailable"), &["Primary component"]).await?;
+    test.cluster.tells(Told::Event("Recovered"), &["The service"]).await?;
     test.finish().await.map(drop)
 }
 

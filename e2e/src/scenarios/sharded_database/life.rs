@@ -9,6 +9,7 @@ use crate::faults::{hosts, process};
 use crate::scenarios::monitoring;
 use crate::sharded_database::{Client, Cluster};
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 const RECOVERY_DEADLINE: Duration = Duration::from_mins(4);
@@ -143,9 +144,20 @@ async fn lose_primaries(stage: Stage, losses: &[Loss]) -> Result<()> {
             client.write_on(&mut confirmed, &mut next, began, WRITABLE).await?;
         }
         if let Some(fault) = lost_host {
+            cluster.tells(Told::Ready, &[&primary.pod, &primary.host]).await?;
             fault.heal().await?;
         }
         cluster.ready(RECOVERY_DEADLINE).await.with_context(|| format!("{loss:?} lost"))?;
+        if !matches!(loss, Loss::Host) {
+            cluster.tells(Told::Event("ServerCrashed"), &[&primary.pod]).await?;
+        }
+        // The same pod may have become the primary again.
+        let successor = cluster.primary(0).await?.pod;
+        if successor != primary.pod {
+            cluster
+                .tells(Told::Event("Failover"), &[&format!("{successor} replaced {}", primary.pod)])
+                .await?;
+        }
     }
     // Retry, because the Service may still use the router on the restarted host before that is ready.
     let rows = until("the shard's rows to be read", WRITABLE, async || {

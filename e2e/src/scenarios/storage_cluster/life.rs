@@ -11,6 +11,7 @@ use crate::faults::process;
 use crate::scenarios::{backup, monitoring};
 use crate::stage::Stage;
 use crate::storage_cluster::{Cluster, Uploaded};
+use crate::told::Told;
 use crate::wait::until;
 
 const SOON: Duration = Duration::from_mins(1);
@@ -107,7 +108,8 @@ async fn killed(cluster: &Cluster, member: u16, client: &StorageClient, files: &
     files.read_back(client).await?;
     cluster.stage.wait_pod(&target.pod, Some(&target), SOON).await?;
     cluster.ready(SOON).await?;
-    all_copies(client).await
+    all_copies(client).await?;
+    cluster.tells(Told::Event("ServerCrashed"), &[&target.pod, "code 137"]).await
 }
 
 async fn wiped(cluster: &Cluster, client: &StorageClient, files: &Files) -> Result<()> {
@@ -125,6 +127,7 @@ async fn wiped(cluster: &Cluster, client: &StorageClient, files: &Files) -> Resu
     cluster.ready(RECOVERY_DEADLINE).await?;
     all_copies(client).await?;
     println!("    volume wiped: all copies restored after {:.1?}", started.elapsed());
+    cluster.tells(Told::Event("FullCopy"), &[&target.pod]).await?;
     files.read_back(client).await
 }
 

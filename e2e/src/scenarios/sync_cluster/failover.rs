@@ -15,6 +15,7 @@ use crate::faults::{hosts, network, process};
 use crate::load::RETRY_DEADLINE;
 use crate::stage::Stage;
 use crate::sync_cluster::{LostLeader, READY_DEADLINE};
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 /// Maximum time until a new leader serves.
@@ -34,6 +35,7 @@ pub(super) async fn killed_and_deleted(stage: Stage) -> Result<()> {
     let back = stage.wait_pod(&lost.pod, Some(&lost), SOON).await?;
     ensure!(back.uid == lost.uid, "the pod was replaced instead of its container");
     loaded.wait_recovered(READY_DEADLINE).await?;
+    loaded.cluster.tells(Told::Event("ServerCrashed"), &[&lost.pod, "code 137"]).await?;
 
     let delete = async |target: &Target| {
         Ok(stage.api::<Pod>().delete(&target.pod, &DeleteParams::default()).await.map(drop)?)
@@ -65,6 +67,7 @@ pub(super) async fn hosts_lost(stage: Stage) -> Result<()> {
     let LostLeader { target, fault, .. } = lose_leader(&loaded, "host stopped", power_off).await?;
     let runs = list().await?.into_iter().any(|host| host.name == target.host && host.running);
     ensure!(!runs, "the host is still running");
+    loaded.cluster.tells(Told::Ready, &[&target.pod, &target.host]).await?;
     hosts::start_again(&stage.client, &target.host, fault, RECOVERY_DEADLINE).await?;
     stage.wait_pod(&target.pod, Some(&target), RECOVERY_DEADLINE).await?;
     loaded.wait_recovered(RECOVERY_DEADLINE).await?;
@@ -82,8 +85,10 @@ pub(super) async fn paused(stage: Stage) -> Result<()> {
         others.lock("anything").await.map(drop).context("query a survivor")
     })
     .await?;
+    loaded.cluster.tells(Told::Event("MemberDown"), &[&lost.target.pod, "no answer"]).await?;
     lost.fault.heal().await?;
     loaded.wait_recovered(READY_DEADLINE).await?;
+    loaded.cluster.tells(Told::Event("Recovered"), &[&lost.target.pod]).await?;
     let after = stage.target(&lost.target.pod).await?;
     ensure!(after == lost.target, "the paused member was restarted");
     finish(loaded).await

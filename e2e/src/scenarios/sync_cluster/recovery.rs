@@ -15,6 +15,7 @@ use crate::faults::process;
 use crate::scenarios::monitoring;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, exclusive, name_in};
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 const MEMBERS: u16 = 3;
@@ -64,11 +65,11 @@ async fn one_wiped(cluster: &Cluster) -> Result<()> {
     cluster.volume(victim).await?.wipe_in_use(&target).await?;
     if !wait_voter(cluster, victim, old).await? {
         // One query of the restarting member can outlast that phase.
-        crate::scenarios::backup::steps::event(cluster, "ReplacingMember", "promoting learners to voters")
-            .await?;
+        cluster.tells(Told::Event("ReplacingMember"), &["promoting learners to voters"]).await?;
     }
     cluster.ready(RECOVERY_DEADLINE).await?;
     println!("    one wiped: a voter again after {:.1?}", started.elapsed());
+    cluster.tells(Told::Event("FullCopy"), &[&target.pod]).await?;
     let after = incarnations(cluster).await?;
     ensure!(after[&victim] != old, "member {victim} has kept its incarnation");
     for ordinal in (0..MEMBERS).filter(|ordinal| *ordinal != victim) {
@@ -122,7 +123,7 @@ async fn two_wiped(cluster: &Cluster) -> Result<()> {
     }
     try_join_all(volumes.iter().map(|(volume, target)| volume.wipe_in_use(target))).await?;
     // The message names the missing members and what to do.
-    let [one, other] = [victims[0], victims[1]].map(|member| member.to_string());
+    let [one, other] = [victims[0], victims[1]].map(|member| cluster.pod(member));
     let parts = [&*one, &*other, "Bring", "bootstrapFrom"];
     cluster.condition_message("Ready", "False", "QuorumLost", &parts, RECOVERY_DEADLINE).await?;
     throughout("no member serves, and no new cluster is created", OBSERVED, async || {
