@@ -14,6 +14,7 @@ async fn fail_over(cluster: &mut Cluster, old: usize) -> usize {
 async fn assert_rewound(cluster: &Cluster, old: usize) {
     cluster.streaming().await;
     assert_eq!(cluster.shards[0][old].journal().await.last_full_copy, None);
+    assert!(cluster.shards[0][old].process.output().contains("rewound to the primary"));
     assert_eq!(cluster.rows(0, old).await, cluster.rows(0, 1 - old).await);
 }
 

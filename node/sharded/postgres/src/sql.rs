@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row};
 
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +35,10 @@ impl SqlError {
     /// The error with the message of PostgreSQL, which `Display` omits.
     pub(crate) fn text(&self) -> String {
         match self {
+            // Expected at each start, so it is not quoted as FATAL.
+            Self::Postgres(error) if error.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {
+                "PostgreSQL is starting or stopping".to_owned()
+            }
             Self::Postgres(error) => match error.as_db_error() {
                 Some(message) => format!("{}: {}", message.severity(), message.message()),
                 None => {
