@@ -24,6 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(70);
 const VALUES: &str = "SELECT LOWER(VARIABLE_NAME), VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
     UNION ALL SELECT 'max_connections', @@max_connections \
     UNION ALL SELECT 'oldest', IFNULL(TIMESTAMPDIFF(SECOND, MIN(trx_started), NOW()), 0) FROM information_schema.INNODB_TRX \
+    UNION ALL SELECT 'longest_wait', GREATEST( \
+    (SELECT IFNULL(TIMESTAMPDIFF(SECOND, MIN(trx_wait_started), NOW()), 0) FROM information_schema.INNODB_TRX), \
+    (SELECT IFNULL(MAX(TIME), 0) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for%lock')) \
     UNION ALL SELECT 'table_waits', COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for%lock'";
 /// For each database: its size, and the largest used fraction of an `AUTO_INCREMENT` column.
 const DATABASES: &str = "SELECT t.TABLE_SCHEMA, IFNULL(SUM(DATA_LENGTH + INDEX_LENGTH), 0), \
@@ -37,12 +40,13 @@ const DATABASES: &str = "SELECT t.TABLE_SCHEMA, IFNULL(SUM(DATA_LENGTH + INDEX_L
 const DATABASES_MAX: usize = 100;
 
 /// The name in [`VALUES`], the metric without `mariadb_`, and its help.
-const GAUGES: [(&str, &str, &str); 8] = [
+const GAUGES: [(&str, &str, &str); 9] = [
     ("threads_connected", "connections", "Open connections"),
     ("max_connections", "connections_max", "The limit of connections"),
     ("threads_running", "connections_active", "Connections that run a statement"),
     ("innodb_row_lock_current_waits", "row_lock_waiters", "Statements that wait for a row"),
     ("table_waits", "table_lock_waiters", "Statements that wait for a table or its definition"),
+    ("longest_wait", "longest_lock_wait_seconds", "The longest current wait for a row or a table"),
     ("oldest", "oldest_transaction_seconds", "Age of the oldest open transaction"),
     ("innodb_history_list_length", "history_length", "Transactions whose old rows are not purged yet"),
     ("slaves_connected", "consumers", "Replicas and other consumers of the binary log"),

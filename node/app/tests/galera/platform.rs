@@ -122,6 +122,33 @@ async fn the_manual_lists_the_metrics_of_members() {
     assert_eq!(metrics::differences(&["Members"], &served), [""; 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_longest_wait_for_a_row_or_a_table_is_measured() {
+    let mut cluster = Cluster::new(Shape { members: 1, sst: "rsync", tls: Mode::Off }, &OLD).await;
+    cluster.start_all().await;
+    cluster.rows(0, "REPLACE INTO shop.items VALUES (1, 1)").await;
+    let read = "SELECT id FROM shop.items FOR UPDATE";
+
+    for (lock, waiters) in
+        [(read, "row_lock_waiters"), ("LOCK TABLES shop.items WRITE", "table_lock_waiters")]
+    {
+        let mut holder = cluster.connect_as_manager(0).await;
+        holder.query_drop(format!("BEGIN; {lock}")).await.unwrap();
+
+        let is_measured = async || {
+            let text = cluster.get(0, "/metrics").await;
+            let longest =
+                text.lines().find_map(|line| line.strip_prefix("mariadb_longest_lock_wait_seconds "));
+            text.contains(&format!("mariadb_{waiters} 1")) && longest.is_some_and(|seconds| seconds != "0")
+        };
+        let release = async {
+            until_true("the metrics show the wait", is_measured).await;
+            holder.disconnect().await.unwrap();
+        };
+        tokio::join!(cluster.rows(0, read), release);
+    }
+}
+
 /// Waits until each member has saved the current addresses of the others.
 async fn know_each_other(cluster: &Cluster) {
     for (member, own) in cluster.addresses.iter().enumerate() {

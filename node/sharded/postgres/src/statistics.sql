@@ -26,6 +26,8 @@ WITH databases AS (
     UNION ALL
     SELECT name, help, '{}', coalesce(value, 0) FROM (VALUES
         ('postgres_connections_max', 'The parameter max_connections', current_setting('max_connections')::float8),
+        ('postgres_apply_delay_seconds', 'How long a replica waits before it applies a commit',
+            (SELECT setting::float8 / 1000 FROM pg_settings WHERE name = 'recovery_min_apply_delay')),
         ('postgres_lock_waits', 'Sessions that wait for a lock', (SELECT count(*) FROM clients WHERE wait_event_type = 'Lock')),
         ('postgres_longest_lock_wait_seconds', 'The longest current wait for a lock',
             (SELECT extract(epoch FROM clock_timestamp() - min(waitstart)) FROM pg_locks WHERE NOT granted)),

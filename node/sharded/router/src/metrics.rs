@@ -88,7 +88,7 @@ impl Metrics {
         registry.register("commits", "Commits in two phases that were started", shards.commits.clone());
         registry.register("open_commits", "Commits in two phases in progress", shards.open_commits.clone());
         let help = "Prepared transactions that wait for recovery";
-        registry.register("unfinished_commits", help, self.unfinished.clone());
+        registry.register("unfinished_commits", help, self.unfinished_on(shards.count()));
         let help = "Prepared transactions that this router has recovered";
         registry.register("recovered_commits", help, self.recovered.clone());
     }
@@ -113,8 +113,36 @@ impl Metrics {
     pub(crate) fn set_unfinished(&self, shard: u16, count: usize) {
         self.unfinished.get_or_create(&[("shard", shard.to_string())]).set(signed(count));
     }
+
+    /// Leaves out the shards that a move has removed.
+    fn unfinished_on(&self, shard_count: u16) -> Labeled<Gauge> {
+        let unfinished = Labeled::<Gauge>::default();
+        for shard in 0..shard_count {
+            let label = [("shard", shard.to_string())];
+            if let Some(count) = self.unfinished.get(&label) {
+                unfinished.get_or_create(&label).set(count.get());
+            }
+        }
+        unfinished
+    }
 }
 
 pub(crate) fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_shard_has_no_unfinished_commits() {
+        let metrics = Metrics::default();
+        metrics.set_unfinished(1, 5);
+        metrics.set_unfinished(2, 7);
+
+        let left = metrics.unfinished_on(2);
+        let count = |shard: &str| left.get(&[("shard", shard.to_owned())]).map(|count| count.get());
+        assert_eq!(["1", "2"].map(count), [Some(5), None]);
+    }
 }

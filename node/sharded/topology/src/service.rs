@@ -12,7 +12,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::routing::{get, post};
@@ -36,7 +36,7 @@ use crate::message::{
     AcceptLoss, Answer, Command, InstanceOverview, Kind, Outcome, Overview, Report, Role as ServerRole,
     ShardOverview,
 };
-use crate::metrics::{self, MoreMetrics};
+use crate::metrics::{MoreMetrics, ShardMetrics};
 
 /// One Raft group contains all shards.
 pub(crate) const GROUP: GroupId = GroupId(0);
@@ -49,8 +49,7 @@ struct Service {
     shell: Shell,
     token_file: PathBuf,
     security: Security,
-    /// The state of the shards, for metrics. Empty if this member is not the leader.
-    overview: Mutex<Overview>,
+    metrics: Mutex<ShardMetrics>,
     more_metrics: MoreMetrics,
     admin_routes: Router,
 }
@@ -87,7 +86,7 @@ pub async fn start_with_routes(
             shell,
             token_file,
             security,
-            overview: Mutex::default(),
+            metrics: Mutex::default(),
             more_metrics,
             admin_routes,
         })
@@ -124,7 +123,7 @@ impl Role for Service {
     }
 
     fn register(&self, _: &quartet_replica::engine::Report, registry: &mut Registry) {
-        metrics::register(&self.overview.lock().unwrap_or_else(PoisonError::into_inner), registry);
+        self.metrics.lock().unwrap_or_else(PoisonError::into_inner).register(registry, Instant::now());
         (self.more_metrics)(registry);
     }
 
@@ -176,7 +175,10 @@ impl Service {
     async fn update_metrics(&self) {
         loop {
             let overview = if self.shell.leads(GROUP) { self.overview().await.ok() } else { None };
-            *self.overview.lock().unwrap_or_else(PoisonError::into_inner) = overview.unwrap_or_default();
+            self.metrics
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .update(overview.unwrap_or_default(), Instant::now());
             tokio::time::sleep(METRICS_INTERVAL).await;
         }
     }
