@@ -42,12 +42,12 @@ pub(super) fn voters(resource: &Resource) -> usize {
 }
 
 async fn mark_if_free(resource: &Resource, pod: &str) -> Result<Option<Obstacle>> {
-    if let Some(found) = obstacle(resource, pod).await? {
+    if let Some(found) = Box::pin(obstacle(resource, pod)).await? {
         return Ok(Some(found));
     }
 
     mark::set(&resource.kubectl, pod, true).await?;
-    let again = obstacle(resource, pod).await;
+    let again = Box::pin(obstacle(resource, pod)).await;
     if !matches!(again, Ok(None)) {
         mark::set(&resource.kubectl, pod, false).await?;
     }
