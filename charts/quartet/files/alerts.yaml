@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. docs/alerts.md has a section for each. Labels `namespace` and `resource` come from the PodMonitor.
+# In the operator's metrics, `namespace` is that of the operator. Rules take the resource's from `resource_namespace`.
 groups:
   - name: quartet-operator
     rules:
@@ -10,41 +11,98 @@ groups:
           summary: No replica of the Quartet operator is active
       - alert: QuartetReconcileFailing
         expr: |-
-          sum by (kind) (rate(quartet_reconcile_total{outcome!~"Done|Refused"}[15m]))
-            > 0.5 * sum by (kind) (rate(quartet_reconcile_total[15m]))
+          sum by (namespace, kind) (rate(quartet_reconcile_total{outcome!~"Done|Refused"}[15m]))
+            > 0.5 * sum by (namespace, kind) (rate(quartet_reconcile_total[15m]))
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: Most reconciliations of {{ $labels.kind }} resources fail
+      - alert: QuartetUnavailable
+        expr: |-
+          max by (kind, resource_namespace, resource) (quartet_condition{condition="Available", status="False"}) == 1
+            unless max by (kind, resource_namespace, resource) (
+              quartet_starting == 1 or quartet_condition{reason=~"NotFounded|Restor.*|Hibernat.*"})
+        for: 2m
+        labels: {severity: critical, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not available to its clients"
       - alert: QuartetNotReady
         expr: |-
-          max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status="False", reason!="Hibernated"}) == 1
+          max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status!="True", reason!~"Hibernated|Paused"}) == 1
             unless max by (kind, resource_namespace, resource) (increase(quartet_progress_total[5m])) > 0
         for: 30m
-        labels: {severity: warning}
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
         annotations:
           summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not Ready, and makes no progress"
+      - alert: QuartetStalled
+        expr: |-
+          max by (kind, resource_namespace, resource, reason) (
+            quartet_condition{condition="Stalled", status="True", reason!~"MoveBlocked|ImportBlocked"}) == 1
+        for: 5m
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} will not become Ready until somebody acts: {{ $labels.reason }}"
       - alert: QuartetMoveOrImportBlocked
         expr: |-
           max by (kind, resource_namespace, resource) (quartet_condition{reason=~"MoveBlocked|ImportBlocked"}) == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
         annotations:
           summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: a move or an import is blocked or has failed"
   - name: quartet-backups
     rules:
       - alert: QuartetNotBackedUp
-        expr: max by (kind, resource_namespace, resource) (quartet_backed_up) == 0
+        # Progress excuses a late backup, but not one that has failed.
+        expr: |-
+          max by (kind, resource_namespace, resource) (quartet_backed_up) == 0
+            unless max by (kind, resource_namespace, resource) (quartet_condition{reason="Hibernated"})
+            unless (
+              max by (kind, resource_namespace, resource) (quartet_condition{reason=~"BackupPending|BackupTooOld"})
+                and max by (kind, resource_namespace, resource) (changes(quartet_running_backup_bytes[5m]) > 0))
+            unless (
+              max by (kind, resource_namespace, resource) (quartet_condition{reason=~"BackupPending|Restoring"})
+                and max by (kind, resource_namespace, resource) (increase(quartet_progress_total[5m]) > 0))
         for: 30m
-        labels: {severity: warning}
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
         annotations:
           summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: the last backup failed or is too old"
+  - name: quartet-resources
+    rules:
+      - alert: QuartetRepeatedFailures
+        # Galera has no terms, but its counters start again with each server. Planned restarts change both, too.
+        expr: |-
+          max by (namespace, resource) (
+            changes(raft_term[30m]) > 8
+              or sum by (namespace, resource, shard) (changes(database_shard_term[30m])) > 3
+              or resets(mariadb_statements_total[30m]) > 2)
+            unless on (namespace, resource) label_replace(
+              max_over_time(quartet_starting[30m]) == 1
+                or max_over_time(quartet_condition{reason=~"RollingOut|Growing|Shrinking|SwitchingOver|Securing|Restoring|Hibernating"}[30m]),
+              "namespace", "$1", "resource_namespace", "(.+)")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value }} elections or restarts in 30 minutes"
+      - alert: QuartetScrapeFailing
+        expr: |-
+          min by (namespace, resource, pod) (up{resource!=""}) == 0
+            and on (namespace, resource) label_replace(
+              quartet_condition{condition="Available", status="True"},
+              "namespace", "$1", "resource_namespace", "(.+)")
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: Prometheus cannot read its metrics"
   - name: quartet-members
     rules:
       - alert: QuartetNoLeader
         expr: |-
           count by (namespace, resource, partition, group) (raft_role)
             unless count by (namespace, resource, partition, group) (raft_role == 2)
+            unless on (namespace, resource) label_replace(
+              quartet_starting{kind!="galeracluster"} == 1
+                or quartet_condition{kind!="galeracluster", reason=~"Restor.*|Hibernat.*"},
+              "namespace", "$1", "resource_namespace", "(.+)")
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -73,11 +131,18 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: more than a fifth of all messages are delivered again"
       - alert: QuartetSyncClusterFull
-        expr: max by (namespace, resource) (state_bytes / state_capacity_bytes) > 0.8
+        # All kinds with Raft have a state, but only a SyncCluster has a cache.
+        expr: max by (namespace, resource) (state_bytes / state_capacity_bytes and cache_items) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value | humanizePercentage }} of the capacity is used"
+      - alert: QuartetSyncClusterOutOfSpace
+        expr: max by (namespace, resource) (state_bytes / state_capacity_bytes and cache_items) > 0.92
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value | humanizePercentage }} of the capacity is used, and publishing stops at 94%"
       - alert: QuartetDurableKeysFull
         expr: max by (namespace, resource, pattern) (cache_durable_full) > 0
         for: 1m
@@ -104,6 +169,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the memory for names is used"
+      - alert: QuartetStorageOutOfSpace
+        expr: |-
+          storage_volume_used_bytes / storage_volume_limit_bytes > 0.95
+            or storage_volume_used_inodes / storage_volume_limit_inodes > 0.95
+            or storage_records_bytes / storage_records_limit_bytes > 0.95
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the space, the inodes or the memory for names is used"
       - alert: QuartetCopiesFailing
         expr: max by (namespace, resource) (storage_queue_failed) > 0
         for: 15m
@@ -142,13 +216,24 @@ groups:
   - name: quartet-galeracluster
     rules:
       - alert: QuartetGaleraNoPrimary
-        expr: max by (namespace, resource) (galera_member_primary) == 0
+        expr: |-
+          max by (namespace, resource) (galera_member_primary) == 0
+            unless on (namespace, resource) label_replace(
+              quartet_starting{kind="galeracluster"} == 1
+                or quartet_condition{kind="galeracluster", reason=~"Restor.*|Hibernat.*"},
+              "namespace", "$1", "resource_namespace", "(.+)")
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: no member accepts statements"
       - alert: QuartetGaleraMemberOut
-        expr: galera_member_routable == 0
+        expr: |-
+          galera_member_routable == 0
+            unless on (namespace, resource) label_replace(
+              quartet_starting{kind="galeracluster"} == 1
+                or quartet_condition{kind="galeracluster", reason=~"Restor.*|Hibernat.*"}
+                or increase(quartet_progress_total{kind="galeracluster"}[5m]) > 0,
+              "namespace", "$1", "resource_namespace", "(.+)")
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -165,12 +250,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: the members have different rows"
+      - alert: QuartetGaleraTablesNotReplicated
+        expr: max by (kind, resource_namespace, resource) (quartet_condition{reason="TablesNotReplicated"}) == 1
+        for: 5m
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: the rows of some tables exist on only one member"
       - alert: QuartetGaleraFlowControl
-        expr: rate(galera_flow_control_paused_ns_total[10m]) / 1e9 > 0.3
+        # All members pause together. The slow one is that which asks for it most often.
+        expr: |-
+          rate(galera_flow_control_paused_ns_total[10m]) / 1e9 > 0.3
+            and rate(galera_flow_control_sent_total[10m])
+              >= on (namespace, resource) group_left () max by (namespace, resource) (rate(galera_flow_control_sent_total[10m])) / 2
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: writes are paused {{ $value | humanizePercentage }} of the time"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: pauses the writes of all members {{ $value | humanizePercentage }} of the time"
       - alert: QuartetGaleraConnections
         expr: mariadb_connections / mariadb_connections_max > 0.8
         for: 5m
@@ -184,11 +279,12 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a transaction has been open for {{ $value | humanizeDuration }}"
       - alert: QuartetGaleraLockWaits
-        expr: mariadb_row_lock_waiters + mariadb_table_lock_waiters > 0
+        # By default, a wait for a row fails after 50 s. The next attempt starts at 0.
+        expr: max_over_time(mariadb_longest_lock_wait_seconds[3m]) > 20
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: statements have been waiting for locks for 15 minutes"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: statements wait up to {{ $value | humanizeDuration }} for locks"
       - alert: QuartetGaleraAutoIncrement
         expr: max by (namespace, resource) (mariadb_auto_increment_used_ratio) > 0.8
         for: 15m
@@ -204,13 +300,24 @@ groups:
   - name: quartet-shardeddatabase
     rules:
       - alert: QuartetShardWithoutPrimary
-        expr: max by (namespace, resource, shard) (database_shard_has_primary) == 0
+        expr: |-
+          max by (namespace, resource, shard) (database_shard_has_primary) == 0
+            unless on (namespace, resource) label_replace(
+              quartet_starting{kind="shardeddatabase"} == 1
+                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*"},
+              "namespace", "$1", "resource_namespace", "(.+)")
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: shard {{ $labels.shard }} accepts no writes"
       - alert: QuartetInstanceOut
-        expr: postgres_primary + postgres_standby == 0
+        expr: |-
+          postgres_primary + postgres_standby == 0
+            unless on (namespace, resource) label_replace(
+              quartet_starting{kind="shardeddatabase"} == 1
+                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*"}
+                or increase(quartet_progress_total{kind="shardeddatabase"}[5m]) > 0,
+              "namespace", "$1", "resource_namespace", "(.+)")
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -250,6 +357,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a transaction has been open for {{ $value | humanizeDuration }}"
+      - alert: QuartetUnfinishedCommits
+        expr: max by (namespace, resource, shard) (router_unfinished_commits) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value }} prepared transactions keep their locks on shard {{ $labels.shard }}"
       - alert: QuartetShardWraparound
         expr: postgres_transaction_id_age > 1e9 or postgres_multixact_id_age > 1e9
         for: 10m
@@ -269,7 +382,15 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a change stream has lost its WAL"
       - alert: QuartetReplicaLag
-        expr: max by (namespace, resource, shard) (database_instance_lag_seconds) > 60
+        # A measured lag can be an eighth too high. A replica that is being copied or catches up does not stream yet.
+        expr: |-
+          max by (namespace, resource, shard) (
+            database_instance_lag_seconds > 60
+              unless (database_instance_streams == 0 and on (namespace, resource) label_replace(
+                increase(quartet_progress_total{kind="shardeddatabase"}[5m]) > 0,
+                "namespace", "$1", "resource_namespace", "(.+)"))
+            or database_instance_replay_lag_seconds
+              > on (namespace, resource) group_left () 60 + 1.25 * max by (namespace, resource) (postgres_apply_delay_seconds))
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -14,6 +14,10 @@ spec:
   {{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml }}
   {{- range $group := $alerts.groups }}
   {{- range $rule := $group.rules }}
+  {{- /* An absent series has no labels. */}}
+  {{- if hasPrefix "absent(" $rule.expr }}
+  {{- $_ := set $rule.labels "namespace" $.Release.Namespace }}
+  {{- end }}
   {{- if $runbooks }}
   {{- $_ := set $rule.annotations "runbook_url" (printf "%s#%s" $runbooks (lower $rule.alert)) }}
   {{- end }}

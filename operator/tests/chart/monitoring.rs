@@ -22,9 +22,9 @@ fn monitoring_is_created_only_if_enabled() {
     }
 }
 
-/// The files have the metrics that the operator exports during long operations, both healthy and stuck.
+/// The files have the metrics of faults, and of long operations that are healthy or stuck.
 #[test]
-fn alerts_fire_only_for_operations_that_are_stuck() {
+fn alerts_fire_only_for_faults_and_for_operations_that_are_stuck() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chart/alerts");
     let files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
 
@@ -33,6 +33,19 @@ fn alerts_fire_only_for_operations_that_are_stuck() {
         output.unwrap_or_else(|error| panic!("promtool cannot be run ({error}): install Prometheus"));
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");
+}
+
+/// A namespaced AlertmanagerConfig matches only alerts with this label.
+#[test]
+fn no_alert_drops_the_namespace() {
+    let chart = render(&["metrics.alerts.enabled=true"]);
+    let groups = chart.of_kind("PrometheusRule")[0]["spec"]["groups"].as_array().unwrap();
+    for rule in groups.iter().flat_map(|group| group["rules"].as_array().unwrap()) {
+        let query = rule["expr"].as_str().unwrap();
+        let keeps_it = !query.contains("absent(")
+            && query.split(" by (").skip(1).all(|labels| labels.starts_with("namespace"));
+        assert!(keeps_it || rule["labels"]["namespace"].is_string(), "{rule}");
+    }
 }
 
 #[test]
