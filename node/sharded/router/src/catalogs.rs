@@ -262,13 +262,38 @@ impl Catalogs {
         shard: u16,
         extent: Extent,
     ) -> Result<Arc<Snapshot>, QueryError> {
+        Ok(self.read_shard(database, shard, extent).await?.snapshot.clone())
+    }
+
+    /// A recent snapshot of each shard, to which a transaction adds its own changes. It waits for no lock of DDL.
+    pub(crate) async fn bookmarked(&self, database: &str) -> Result<Vec<Arc<Bookmarked>>, QueryError> {
+        let catalog = self.cached(database);
+        let mut all = Vec::new();
+        for shard in 0..self.shards.count() {
+            let known = self.known().snapshots.get(&(database.to_owned(), shard)).cloned();
+            all.push(match (known, &catalog) {
+                (Some(known), Some(catalog)) if known.snapshot.version() >= catalog.snapshot.version() => {
+                    known
+                }
+                _ => self.read_shard(database, shard, Extent::RecordedChanges).await?,
+            });
+        }
+        Ok(all)
+    }
+
+    async fn read_shard(
+        &self,
+        database: &str,
+        shard: u16,
+        extent: Extent,
+    ) -> Result<Arc<Bookmarked>, QueryError> {
         let mut admin = self.shards.reader(database, shard).await?;
         let key = (database.to_owned(), shard);
         let earlier = self.known().snapshots.get(&key).filter(|_| extent == Extent::RecordedChanges).cloned();
 
         let current = Arc::new(Bookmarked::read(&mut admin, earlier.as_deref()).await?);
         self.known_mut().snapshots.insert(key, current.clone());
-        Ok(current.snapshot.clone())
+        Ok(current)
     }
 
     pub(crate) async fn align(
@@ -340,6 +365,8 @@ pub(crate) async fn maintain(catalogs: &Catalogs) {
             let aligned = last.and_then(|last| last.aligned.clone());
             let (aligned, pause) = match check(catalogs, &database, &settings, aligned).await {
                 Ok(aligned) => (aligned, CHECK_INTERVAL),
+                // Each attempt reads everything, and a migration may keep its lock for long.
+                Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => (None, CHECK_INTERVAL),
                 Err(error) => {
                     tracing::debug!(why = error.describe(), database, "cannot check the distributed tables");
                     (None, Duration::ZERO)

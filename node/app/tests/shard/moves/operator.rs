@@ -83,7 +83,7 @@ impl<'a> Move<'a> {
         self.cluster.streaming().await;
         let traces = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'move' \
             UNION ALL SELECT subname FROM pg_subscription UNION ALL SELECT rolname FROM pg_roles WHERE rolname ~ 'move' \
-            UNION ALL SELECT tgname FROM pg_trigger WHERE tgname ~ 'move' UNION ALL SELECT evtname FROM pg_event_trigger WHERE evtname ~ 'move'";
+            UNION ALL SELECT tgname FROM pg_trigger WHERE tgname ~ 'move' UNION ALL SELECT evtname FROM pg_event_trigger WHERE evtname ~ 'move_(start|drop|end)'";
         for instance in self.cluster.shards.iter().flatten() {
             until("the move has left nothing", async || {
                 instance.superuser().await?.query(traces, &[]).await.ok().filter(Vec::is_empty)

@@ -1,7 +1,7 @@
 //! Users and privileges that the managers add while an owner's transaction with DDL is open.
 
 use quartet_client::rights::Access::{Owner, ReadOnly, ReadWrite};
-use quartet_test_support::until_true;
+use quartet_test_support::{random, sized, until, until_true};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
@@ -100,29 +100,79 @@ async fn no_privilege_is_granted_beside_an_open_transaction_that_enables_row_sec
     assert!(!may_read(&writer, "detour").await);
 }
 
+/// The end of the definition of the table `t#`, and a command that changes its row of `pg_class`.
+const COMMANDS: [(&str, &str); 10] = [
+    ("", "ALTER TABLE t# ADD note text"),
+    ("", "ALTER TABLE t# ENABLE ROW LEVEL SECURITY"),
+    ("", "ALTER TABLE t# RENAME TO other#"),
+    ("", "CREATE TABLE other# (id int REFERENCES t#)"),
+    ("", "CREATE TABLE other# () INHERITS (t#)"),
+    ("PARTITION BY LIST (id)", "CREATE TABLE other# PARTITION OF t# DEFAULT"),
+    ("", "GRANT TRIGGER ON t# TO PUBLIC"),
+    ("", "DROP TABLE t#"),
+    ("", "TRUNCATE t#"),
+    ("", "CLUSTER t# USING t#_pkey"),
+];
+const CALLERS: [&str; 4] =
+    ["{}", "BEGIN; {}; COMMIT", "DO $$ BEGIN EXECUTE '{}'; END $$", "SELECT run('{}')"];
+/// The manager's GRANT of the table `t#` stays open as long as the advisory lock `#` is held.
+const DELAY_GRANTS: &str = "CREATE FUNCTION delay() RETURNS event_trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$ BEGIN \
+    PERFORM pg_advisory_xact_lock(substring(current_query() FROM 'GRANT SELECT ON public.t([0-9]+)')::int); END $$; \
+    CREATE EVENT TRIGGER delay ON ddl_command_end WHEN TAG IN ('GRANT') EXECUTE FUNCTION delay()";
+
+/// Runs each command while the manager of the shard grants its table.
+async fn run_beside_grants(cluster: &Cluster, shard: usize, commands: &[(&str, String)]) {
+    let (owner, server) = (session(cluster, OWNER).await, superuser(&cluster.shards[shard][0]).await);
+    let mut setup = vec![
+        "CREATE FUNCTION run(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END'"
+            .to_owned(),
+    ];
+    for (number, (shape, _)) in commands.iter().enumerate() {
+        server.batch_execute(&format!("SELECT pg_advisory_lock({number})")).await.unwrap();
+        setup.push(format!("CREATE TABLE t{number} (id int PRIMARY KEY) {shape}; REVOKE ALL ON t{number} FROM \"readOnly:app\""));
+    }
+    server.batch_execute(DELAY_GRANTS).await.unwrap();
+    owner.batch_execute(&setup.join(";")).await.unwrap();
+
+    // The manager's next GRANT may hold up the rest of a command, so each has a session of its own.
+    let mut running = Vec::new();
+    for _ in commands {
+        let delayed = "SELECT objid::text FROM pg_locks WHERE NOT granted AND locktype = 'advisory'";
+        let number = until("the manager grants", async || texts(&server, delayed).await.pop()).await;
+        let sql = commands[number.parse::<usize>().unwrap()].1.replace('#', &number);
+        println!("{sql}");
+
+        let client = session(cluster, OWNER).await;
+        client.batch_execute(&format!("SET application_name = t{number}")).await.unwrap();
+        running.push(tokio::spawn(async move { client.batch_execute(&sql).await.expect(&sql) }));
+        let waits = format!(
+            "SELECT query FROM pg_stat_activity WHERE application_name = 't{number}' AND wait_event_type = 'Lock'"
+        );
+        until_true("the command waits", async || !texts(&server, &waits).await.is_empty()).await;
+        server.batch_execute(&format!("SELECT pg_advisory_unlock({number})")).await.unwrap();
+    }
+    for command in running {
+        command.await.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_does_not_fail_while_a_manager_grants_the_same_table() {
-    let mut cluster = two_shards();
-    cluster.start_all().await;
-    let owner = session(&cluster, OWNER).await;
-    owner.batch_execute(SECRETS).await.unwrap();
+async fn no_command_fails_while_a_manager_grants_the_same_table() {
+    let mut random = random();
+    // TRUNCATE and CLUSTER of an unsharded table need not reach shard 1.
+    for (shards, granting, kinds, count) in
+        [(1, 0, 10, sized(10, 40)), (2, 0, 8, sized(2, 16)), (2, 1, 8, sized(2, 16))]
+    {
+        let mut cluster = Cluster::new(&Layout { shards: vec![1; shards], ..Layout::default() });
+        set_users(&cluster, &[(OWNER, Owner), (READER, ReadOnly)]);
+        cluster.start_all().await;
+        session(&cluster, READER).await;
 
-    // The manager's GRANT stays open until the client's command has reached its shard.
-    let last_shard = superuser(&cluster.shards[1][0]).await;
-    let delay = "CREATE FUNCTION delay() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN \
-        SET LOCAL lock_timeout = 0; PERFORM pg_advisory_xact_lock(1); END $$; \
-        CREATE EVENT TRIGGER delay ON ddl_command_end WHEN TAG IN ('GRANT') EXECUTE FUNCTION delay(); \
-        SELECT pg_advisory_lock(1)";
-    last_shard.batch_execute(delay).await.unwrap();
-    let waiting = async || texts(&last_shard, "SELECT locktype FROM pg_locks WHERE NOT granted").await.len();
-
-    owner.batch_execute("REVOKE ALL ON secrets FROM \"readOnly:app\"").await.unwrap();
-    until_true("the manager grants", async || waiting().await == 1).await;
-    let (altered, ()) = tokio::join!(owner.batch_execute("ALTER TABLE secrets ADD note text"), async {
-        until_true("the command waits, too", async || waiting().await == 2).await;
-        last_shard.batch_execute("SELECT pg_advisory_unlock(1)").await.unwrap();
-    });
-    altered.unwrap();
+        let chosen = COMMANDS[..kinds].iter().cycle().skip(random.usize(..kinds)).take(count);
+        let commands: Vec<_> =
+            chosen.map(|(shape, sql)| (*shape, random.choice(CALLERS).unwrap().replace("{}", sql))).collect();
+        run_beside_grants(&cluster, granting, &commands).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

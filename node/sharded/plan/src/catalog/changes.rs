@@ -30,6 +30,9 @@ pub struct Changes {
     /// All but the relations. It has `types` and `timed` definitions of no other relations than those.
     database: Snapshot,
     relations: Vec<ChangedRelation>,
+    /// `database` lacks what `code.sql` describes, because that has not changed.
+    #[serde(default)]
+    keeps_code: bool,
 }
 
 #[derive(Deserialize)]
@@ -52,21 +55,26 @@ impl Changes {
         from_json(text)
     }
 
+    /// A snapshot with nothing but what has changed.
+    pub fn alone(&self) -> Result<Snapshot, SqlError> {
+        Ok(self.database.clone().with_relations(self.described()?).0)
+    }
+
     /// `earlier` must have been read after the bookmark that these changes were asked for.
     pub fn apply(self, earlier: &Snapshot, hashes: &[u64]) -> Result<(Snapshot, Hashes), SqlError> {
-        let Self { changed, mut database, .. } = self;
+        let described = self.described()?;
+        let Self { changed, mut database, keeps_code, .. } = self;
+        if keeps_code {
+            database.take_code_of(earlier);
+        }
 
-        let mut relations = Vec::with_capacity(earlier.relations.len());
+        let mut relations = Vec::with_capacity(earlier.relations.len() + described.len());
         for (relation, &hash) in earlier.relations.iter().zip(hashes) {
             if !changed.contains(&relation.oid) {
                 relations.push(Described { relation: relation.clone(), hash });
             }
         }
-        for ChangedRelation { owned, description } in self.relations {
-            let mut described = Described::parse(&description)?;
-            described.relation.owned = owned;
-            relations.push(described);
-        }
+        relations.extend(described);
 
         // The type of a relation's rows has its path, and so has the array of that type.
         let old_paths: BTreeSet<&str> =
@@ -76,6 +84,15 @@ impl Changes {
         database.timed.extend(earlier.timed.iter().filter(|timed| is_kept(&timed.path)).cloned());
 
         Ok(database.with_relations(relations))
+    }
+
+    fn described(&self) -> Result<Vec<Described>, SqlError> {
+        let parse = |changed: &ChangedRelation| {
+            let mut described = Described::parse(&changed.description)?;
+            described.relation.owned = changed.owned;
+            Ok(described)
+        };
+        self.relations.iter().map(parse).collect()
     }
 }
 
@@ -92,6 +109,20 @@ impl Snapshot {
 
         self.fingerprint = self.digest(&hashes);
         (self, hashes)
+    }
+
+    fn take_code_of(&mut self, earlier: &Self) {
+        self.functions.clone_from(&earlier.functions);
+        self.opaque.clone_from(&earlier.opaque);
+        self.implied.clone_from(&earlier.implied);
+        self.drawing.clone_from(&earlier.drawing);
+        self.arrays.clone_from(&earlier.arrays);
+        self.timed.extend(earlier.timed.iter().filter(|timed| timed.path.is_empty()).cloned());
+        for name in ["quartet.functions", "quartet.overloaded"] {
+            if let Some(value) = earlier.settings.get(name) {
+                self.settings.insert(name.to_owned(), value.clone());
+            }
+        }
     }
 
     fn digest(&self, hashes: &[u64]) -> u64 {

@@ -1,21 +1,32 @@
 
 -- The constraints, views, rules and triggers of the current role that read the shard's own clock, each with the statements
--- that define it again. They are empty unless `printed`, because printing waits for locks. See `timed` in `describe.sql`.
-CREATE OR REPLACE FUNCTION quartet.timed_definitions(printed boolean) RETURNS TABLE (path text, sql text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_nestloop = on AS $$
-BEGIN RETURN QUERY
+-- that define it again. They are empty unless `printed`, because printing waits for locks. They are those of the
+-- `relations`, where 0 stands for all domains.
+CREATE OR REPLACE FUNCTION quartet.timed_definitions(printed boolean, relations oid[]) RETURNS TABLE (path text, sql text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_nestloop = on SET enable_seqscan = off AS $$
+BEGIN
+-- Most have none, and the query below takes long to plan.
+relations := ARRAY(
+  SELECT conrelid FROM pg_constraint WHERE conrelid = ANY (relations) AND quartet.reads_clock(conbin::text)
+  UNION SELECT ev_class FROM pg_rewrite WHERE ev_class = ANY (relations) AND quartet.reads_clock(concat(ev_qual, ev_action))
+  UNION SELECT tgrelid FROM pg_trigger WHERE tgrelid = ANY (relations) AND quartet.reads_clock(tgqual::text));
+IF relations = '{}' THEN
+  RETURN;
+END IF;
+
+RETURN QUERY
 WITH checks AS MATERIALIZED (
   SELECT oid, conname, conrelid, contypid, convalidated FROM pg_constraint
-  WHERE oid >= 16384 AND contype = 'c' AND coninhcount = 0 AND quartet.reads_clock(conbin::text)
+  WHERE conrelid = ANY (relations) AND contype = 'c' AND coninhcount = 0 AND quartet.reads_clock(conbin::text)
     -- A child that has also declared the constraint itself would keep the old one.
     AND conname NOT IN (SELECT conname FROM pg_constraint WHERE conislocal AND coninhcount > 0)
 ), rules AS MATERIALIZED (
   -- Operations 2, 4, 6 and 8 have a precision, as in CURRENT_TIMESTAMP(3).
   SELECT oid, ev_class, ev_type = '1' AS is_view, ev_action::text ~ 'SQLVALUEFUNCTION :op [2468] ' AS has_precision
-  FROM pg_rewrite WHERE oid >= 16384 AND quartet.reads_clock(concat(ev_qual, ev_action))
+  FROM pg_rewrite WHERE ev_class = ANY (relations) AND quartet.reads_clock(concat(ev_qual, ev_action))
 ), triggers AS MATERIALIZED (
   SELECT oid, tgrelid FROM pg_trigger
-  WHERE tgqual IS NOT NULL AND tgconstraint = 0 AND tgparentid = 0 AND tgenabled = 'O' AND quartet.reads_clock(tgqual::text)
+  WHERE tgrelid = ANY (relations) AND tgconstraint = 0 AND tgparentid = 0 AND tgenabled = 'O' AND quartet.reads_clock(tgqual::text)
 ), owned AS NOT MATERIALIZED (
   SELECT oid, relkind, reloptions, relnamespace FROM pg_class
   WHERE relkind IN ('r', 'p', 'v') AND relpersistence <> 't' AND pg_has_role(relowner, 'USAGE')
@@ -42,6 +53,23 @@ UNION ALL SELECT ev_class::regclass::text, CASE
 UNION ALL SELECT tgrelid::regclass::text,
     CASE WHEN printed THEN regexp_replace(pg_get_triggerdef(triggers.oid), '^CREATE', 'CREATE OR REPLACE') ELSE '' END
   FROM triggers JOIN owned ON owned.oid = tgrelid WHERE has_table_privilege(tgrelid, 'TRIGGER');
+END $$;
+
+-- These with the defaults and policies, as `timed` in `snapshot.rs`.
+CREATE OR REPLACE FUNCTION quartet.timed_in(relations oid[], printed boolean) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN RETURN (SELECT coalesce(jsonb_agg(timed ORDER BY sql, path), '[]') FROM (
+  SELECT path, '' AS body, sql FROM quartet.timed_definitions(printed, relations)
+  UNION ALL SELECT adrelid::regclass::text, '', format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', adrelid::regclass,
+      (SELECT attname FROM pg_attribute WHERE attrelid = adrelid AND attnum = adnum), pg_get_expr(adbin, 0))
+    FROM pg_attrdef WHERE adrelid = ANY (relations) AND quartet.reads_clock(adbin::text)
+      AND (SELECT bool_or(relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = adrelid)
+  UNION ALL SELECT polrelid::regclass::text, '', concat(format('ALTER POLICY %I ON %s', polname, polrelid::regclass),
+      CASE WHEN printed THEN ' USING (' || pg_get_expr(polqual, polrelid) || ')' END,
+      CASE WHEN printed THEN ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')' END)
+    FROM pg_policy WHERE polrelid = ANY (relations) AND polname NOT IN ('quartet_open', 'quartet_closed', 'quartet_first_shard')
+      AND quartet.reads_clock(concat(polqual, polwithcheck))
+      AND (SELECT bool_or(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = polrelid)) AS timed);
 END $$;
 
 -- The columns of a view must keep their types, and the result of a function has no precision. Strings and names are skipped.

@@ -25,7 +25,14 @@ END $$;
 -- The names of PostgreSQL's own functions that users have also given to something that the router cannot treat alike.
 CREATE OR REPLACE FUNCTION quartet.overloaded_functions() RETURNS text LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp SET enable_nestloop = on AS $$
-BEGIN RETURN (SELECT string_agg(DISTINCT own.proname::text, ' ' ORDER BY own.proname::text)
+BEGIN
+-- Most databases have none, and the query below takes long to plan.
+IF (SELECT count(*) = 0 FROM pg_proc WHERE oid::int8 < 16384
+    AND proname = ANY (ARRAY(SELECT proname FROM pg_proc WHERE oid >= 16384 AND pronamespace <> 'quartet'::regnamespace))) THEN
+  RETURN NULL;
+END IF;
+
+RETURN (SELECT string_agg(DISTINCT own.proname::text, ' ' ORDER BY own.proname::text)
   FROM pg_proc AS own
   JOIN pg_proc AS builtin ON builtin.proname = own.proname AND builtin.oid < 16384
   JOIN pg_namespace ON pg_namespace.oid = own.pronamespace

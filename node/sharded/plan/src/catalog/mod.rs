@@ -35,7 +35,9 @@ pub const DESCRIBE_SQL: &str = concat!(
     include_str!("relations.sql"),
     include_str!("functions.sql"),
     include_str!("clock.sql"),
+    include_str!("code.sql"),
     include_str!("describe.sql"),
+    include_str!("records.sql"),
     include_str!("changes.sql"),
     include_str!("identity.sql")
 );

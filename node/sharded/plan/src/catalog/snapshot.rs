@@ -16,7 +16,7 @@ pub const DESCRIBE: &str = "SELECT quartet.describe()";
 pub type Placements = BTreeMap<u32, Placement>;
 
 /// Fields with a default are missing until a router has replaced the functions of an earlier version.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 pub struct Snapshot {
     /// `None` until a router has chosen it.
     pub hash: Option<Hash>,
@@ -145,7 +145,7 @@ pub enum Part {
     Read,
 }
 
-#[derive(Debug, Hash, Deserialize)]
+#[derive(Clone, Debug, Hash, Deserialize)]
 pub struct Function {
     /// The OID of its return type.
     pub result: u32,
@@ -160,7 +160,7 @@ pub struct Function {
 }
 
 /// A function that may do anything, because its code cannot be read.
-#[derive(Debug, Hash, Deserialize)]
+#[derive(Clone, Debug, Hash, Deserialize)]
 pub struct Opaque {
     pub name: String,
     /// Its language has variables that last as long as the connection.

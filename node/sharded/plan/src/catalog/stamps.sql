@@ -45,7 +45,8 @@ WITH parts (owner, part, place, made) AS (
       SELECT concat(ctid, xmin, typbasetype::regtype, pg_get_expr(typdefaultbin, 0)) FROM pg_type WHERE oid >= 16384 AND typtype = 'd'
       UNION ALL SELECT concat(hash) FROM named WHERE object IN (
         SELECT refobjid FROM pg_depend WHERE classid IN ('pg_type'::regclass, 'pg_operator'::regclass) AND refclassid = 'pg_proc'::regclass)
-      UNION ALL SELECT concat(ARRAY(SELECT atttypmod FROM pg_attribute WHERE attrelid = pg_class.oid)) FROM pg_class WHERE relkind = 'c'
+      UNION ALL SELECT DISTINCT 'a field has a modifier' FROM pg_class
+        WHERE relkind = 'c' AND (SELECT max(atttypmod) >= 0 FROM pg_attribute WHERE attrelid = pg_class.oid)
       UNION ALL SELECT oid::regoperator::text FROM pg_operator WHERE oid >= 16384
       UNION ALL SELECT oid::regcollation::text FROM pg_collation WHERE oid >= 16384
       UNION ALL SELECT oid::regconfig::text FROM pg_ts_config WHERE oid >= 16384

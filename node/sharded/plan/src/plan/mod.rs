@@ -4,6 +4,7 @@ pub(crate) mod copy;
 pub(crate) mod definition;
 mod foreign_key;
 mod lookup;
+mod passive;
 mod statistics;
 pub(crate) mod strategy;
 pub(crate) mod template;

@@ -125,13 +125,29 @@ pub(crate) async fn align(
         settings,
     };
     let misplaced = if effort == Effort::Thorough { alignment.validate().await? } else { BTreeMap::new() };
-    // Excludes other routers, and the DDL of clients.
     let mut lock = shards.admin(database, 0).await?;
-    let wait = if effort == Effort::Thorough { " NOWAIT" } else { "" };
-    let lock_sql = format!("LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE{wait}");
-    lock.query(&format!("BEGIN; {LONG_TRANSACTION}; {lock_sql}")).await?;
+    lock_definitions(&mut lock, effort).await?;
     alignment.run(effort, &misplaced).await?;
     lock.query("ROLLBACK").await.map(drop)
+}
+
+/// Begins a transaction that excludes other routers, and the DDL of clients. A thorough check does not wait for them.
+async fn lock_definitions(admin: &mut Instance, effort: Effort) -> Result<(), QueryError> {
+    const LOCK: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE";
+    if effort != Effort::Thorough {
+        return admin.query(&format!("BEGIN; {LONG_TRANSACTION}; {LOCK}")).await.map(drop);
+    }
+
+    // The server would log an error that is not caught.
+    let attempt = format!(
+        "BEGIN; {LONG_TRANSACTION}; DO $$ BEGIN {LOCK} NOWAIT; SET LOCAL quartet.locked = on; \
+         EXCEPTION WHEN lock_not_available THEN SET LOCAL quartet.locked = off; END $$; SHOW quartet.locked"
+    );
+    if admin.value(&attempt).await? == "on" {
+        return Ok(());
+    }
+    admin.query("ROLLBACK").await?;
+    Err(SqlError::new(SqlState::LOCK_NOT_AVAILABLE, "another transaction is changing definitions").into())
 }
 
 impl Alignment<'_, '_> {

@@ -2,13 +2,14 @@
 //!
 //! | reader | finds the changes |
 //! |---|---|
-//! | a statement that waits for the catalog | in the records of DDL (`changes.sql` in `quartet_plan`) |
-//! | DDL itself, and the checks in the background | by the stamps of all relations (`stamps.sql`), which need no records |
+//! | DDL, and a statement that waits for the catalog | in the records of DDL (`changes.sql` in `quartet_plan`) |
+//! | the checks in the background, and all others if the records do not tell | by the stamps of all relations (`stamps.sql`), which need no records |
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use postgres_protocol::escape::escape_literal;
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::changes::{Changes, Described, Hashes};
 use quartet_plan::catalog::snapshot::{DESCRIBE, Snapshot};
 
@@ -21,6 +22,9 @@ const RELATIONS_MAX: usize = 20_000;
 const DATABASE: &str = "SELECT pg_catalog.current_database(), \
     pg_catalog.obj_description(pg_catalog.to_regnamespace('quartet')::pg_catalog.oid, 'pg_namespace') \
     WHERE pg_catalog.to_regproc('quartet.describe_changes') IS NOT NULL";
+/// False before version 8, and no row without the schema.
+const HAS_BOOKMARKS: &str = "SELECT pg_catalog.to_regproc('quartet.current_bookmark') IS NOT NULL \
+    WHERE pg_catalog.to_regnamespace('quartet') IS NOT NULL";
 
 /// The entry of a snapshot's settings with the version of the schema `quartet`.
 const SCHEMA_VERSION: &str = "quartet.version";
@@ -46,41 +50,95 @@ pub(crate) struct Bookmarked {
     bookmark: String,
 }
 
+/// What a shard shows to a client's transaction with DDL.
+pub(crate) struct Reading {
+    pub(crate) whole: Arc<Bookmarked>,
+    /// The part that was read this time. Only it has the owners for the current role, and what must be rewritten.
+    pub(super) fresh: Arc<Snapshot>,
+}
+
+impl Reading {
+    /// One for each shard. A shard reads everything if it has no `earlier` snapshot.
+    pub(crate) async fn of_all(
+        instances: &mut [&mut Instance],
+        earlier: &[Arc<Bookmarked>],
+    ) -> Result<Vec<Self>, QueryError> {
+        let rewriting = instances.len() > 1;
+        let readings = instances
+            .iter_mut()
+            .enumerate()
+            .map(|(shard, instance)| Self::of(instance, earlier.get(shard), rewriting));
+        futures::future::join_all(readings).await.into_iter().collect()
+    }
+
+    async fn of(
+        instance: &mut Instance,
+        earlier: Option<&Arc<Bookmarked>>,
+        rewriting: bool,
+    ) -> Result<Self, QueryError> {
+        if let Some(earlier) = earlier
+            && let Some(sql) = earlier.query_for_changes(rewriting)
+            && let Some(changes) = parse_changes(&instance.value(&sql).await?)?
+        {
+            let fresh = Arc::new(changes.alone()?);
+            return Ok(Self { whole: Arc::new(earlier.with(changes, instance.target.shard)?), fresh });
+        }
+
+        // An error would end the client's transaction.
+        let bookmark = match &instance.value(HAS_BOOKMARKS).await?[..] {
+            "t" => instance.value("SELECT quartet.current_bookmark()").await?,
+            _ => String::new(),
+        };
+        let (snapshot, hashes) = read(instance, rewriting).await?;
+        let fresh = Arc::new(snapshot);
+        Ok(Self { whole: Arc::new(Bookmarked { snapshot: fresh.clone(), hashes, bookmark }), fresh })
+    }
+}
+
 impl Bookmarked {
     /// On one of the router's own connections, outside of a transaction.
     pub(crate) async fn read(admin: &mut Instance, earlier: Option<&Self>) -> Result<Self, QueryError> {
         if let Some(earlier) = earlier
-            && let Some(updated) = earlier.updated(admin).await?
+            && let Some(sql) = earlier.query_for_changes(false)
+            && let Some(changes) = parse_changes(&ask_records(admin, &sql).await?)?
         {
-            return Ok(updated);
+            return Ok(earlier.with(changes, admin.target.shard)?);
         }
 
-        let bookmark = ask_records(admin, "SELECT quartet.bookmark()").await?;
+        // Asks first, because the server would log the error of a missing function.
+        let bookmark = match &admin.value(HAS_BOOKMARKS).await?[..] {
+            "t" => ask_records(admin, "SELECT quartet.bookmark()").await?,
+            "f" => String::new(),
+            _ => {
+                return Err(SqlError::new(
+                    SqlState::INVALID_SCHEMA_NAME,
+                    "schema \"quartet\" does not exist",
+                )
+                .into());
+            }
+        };
         let (snapshot, hashes) = read(admin, false).await?;
         Ok(Self::new(snapshot, hashes, bookmark, admin.target.shard))
     }
 
     /// `None` if everything must be read.
-    async fn updated(&self, admin: &mut Instance) -> Result<Option<Self>, QueryError> {
+    fn query_for_changes(&self, rewriting: bool) -> Option<String> {
         // Only a look at all columns shows whether `objects` are still needed.
         let has_objects = !self.snapshot.objects.is_empty();
         if self.bookmark.is_empty() || has_objects || has_old_functions(&self.snapshot) {
-            return Ok(None);
+            return None;
         }
-
         let bookmark = escape_literal(&self.bookmark);
-        let sql = format!("SET LOCAL quartet.rewriting = off; SELECT quartet.describe_since({bookmark})");
-        let changes = match &ask_records(admin, &sql).await?[..] {
-            "" => return Ok(None),
-            text => Changes::parse(text)?,
-        };
+        Some(format!("{}; SELECT quartet.describe_since({bookmark}, true)", set_rewriting(rewriting)))
+    }
 
+    fn with(&self, changes: Changes, shard: u16) -> Result<Self, SqlError> {
         let bookmark = changes.bookmark.clone();
         let (mut snapshot, hashes) = changes.apply(&self.snapshot, &self.hashes)?;
         if let Some(version) = self.snapshot.settings.get(SCHEMA_VERSION) {
             snapshot.settings.insert(SCHEMA_VERSION.to_owned(), version.clone());
         }
-        Ok(Some(Self::new(snapshot, hashes, bookmark, admin.target.shard)))
+        Ok(Self::new(snapshot, hashes, bookmark, shard))
     }
 
     fn new(mut snapshot: Snapshot, hashes: Hashes, bookmark: String, shard: u16) -> Self {
@@ -112,7 +170,16 @@ pub(super) async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc
     all.into_iter().map(|outcome| outcome.map(|(snapshot, _)| Arc::new(snapshot))).collect()
 }
 
-/// Empty if the records of DDL cannot be used: on a replica, before an upgrade, or on a full volume.
+fn set_rewriting(rewriting: bool) -> &'static str {
+    if rewriting { "SET LOCAL quartet.rewriting = on" } else { "SET LOCAL quartet.rewriting = off" }
+}
+
+/// `None` if everything must be read.
+fn parse_changes(answer: &str) -> Result<Option<Changes>, SqlError> {
+    if answer.is_empty() { Ok(None) } else { Changes::parse(answer).map(Some) }
+}
+
+/// Empty if the records of DDL cannot be used: on a replica, or on a full volume.
 async fn ask_records(admin: &mut Instance, sql: &str) -> Result<String, QueryError> {
     if admin.target.role == Role::Replica {
         return Ok(String::new());
@@ -135,9 +202,8 @@ async fn read(instance: &mut Instance, rewriting: bool) -> Result<(Snapshot, Has
 
     let stamps = known.keys().map(String::as_str).collect::<Vec<_>>().join(",");
     let sql = format!(
-        "SET LOCAL quartet.rewriting = {}; \
-         SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')",
-        if rewriting { "on" } else { "off" }
+        "{}; SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')",
+        set_rewriting(rewriting)
     );
     let mut rows = instance.query(&sql).await?.into_iter();
     let database = Snapshot::parse(&rows.next().and_then(|mut row| row.pop()).unwrap_or_default())?;

@@ -137,10 +137,8 @@ DECLARE
   journal text := coalesce(current_setting('quartet.journal', true), '');
   command text;
 BEGIN
-  IF event = 'ddl_command_end' AND tag !~ '^(REVOKE|COMMENT|[A-Z]+ (INDEX|TRIGGER|SEQUENCE|STATISTICS))' THEN
-    IF NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name = 'pg_temp') THEN
-      PERFORM quartet.close_detours();
-    END IF;
+  IF event = 'ddl_command_end' AND quartet.may_open_detour(tag) THEN
+    PERFORM quartet.close_detours();
   END IF;
   IF event = 'ddl_command_end' AND session <> 'whole' THEN
     PERFORM quartet.check_new_objects(settings ->> 'search_path');
@@ -177,17 +175,28 @@ END $$;
 CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
   callers pg_catalog.text;
+  settings pg_catalog.jsonb;
 BEGIN
   PERFORM quartet.record_change(TG_EVENT);
   IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
     RETURN;
   END IF;
 
+  IF pg_catalog.current_setting('quartet.journal', true) OPERATOR(pg_catalog.<>) '' THEN
+    settings := quartet.definition_settings();
+  ELSE
+    settings := pg_catalog.jsonb_build_object('search_path', pg_catalog.current_setting('search_path'));
+  END IF;
   GET DIAGNOSTICS callers = PG_CONTEXT;
-  PERFORM quartet.check_command(TG_EVENT, TG_TAG, callers, quartet.definition_settings());
+  PERFORM quartet.check_command(TG_EVENT, TG_TAG, callers, settings);
 END $$;
 DROP EVENT TRIGGER IF EXISTS quartet_definitions, quartet_drops;
 CREATE EVENT TRIGGER quartet_definitions ON ddl_command_end EXECUTE FUNCTION quartet.check_definition();
 CREATE EVENT TRIGGER quartet_drops ON sql_drop EXECUTE FUNCTION quartet.check_definition();
 ALTER EVENT TRIGGER quartet_definitions ENABLE ALWAYS;
 ALTER EVENT TRIGGER quartet_drops ENABLE ALWAYS;
+
+-- With this prefix, routers of version 7 hide it from pg_dump, too.
+DROP EVENT TRIGGER IF EXISTS quartet_move_after_grants;
+CREATE EVENT TRIGGER quartet_move_after_grants ON ddl_command_start EXECUTE FUNCTION quartet.await_grants();
+ALTER EVENT TRIGGER quartet_move_after_grants ENABLE ALWAYS;

@@ -23,14 +23,14 @@ use std::sync::Arc;
 
 pub(crate) use align::{Effort, align, check_shards};
 use describe::snapshots;
-pub(crate) use describe::{Bookmarked, snapshot};
+pub(crate) use describe::{Bookmarked, Reading, snapshot};
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 pub(crate) use levels::close_detours;
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
 use quartet_plan::Placement;
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
-use quartet_plan::catalog::{Catalog, Oids, Placements};
+use quartet_plan::catalog::{Catalog, Placements, relatives};
 pub(crate) use statements::add_constraint;
 use statements::{CONSTRAINT, Wanted};
 
@@ -97,6 +97,8 @@ pub(crate) fn pending<'a>(
 /// What a client's DDL statement is about.
 pub(crate) struct Definition<'a> {
     pub(crate) before: &'a Catalog,
+    /// Each shard's snapshot from before it.
+    pub(crate) earlier: &'a [Arc<Bookmarked>],
     pub(crate) settings: &'a Settings,
     /// Names of the relations in it.
     pub(crate) names: Vec<&'a str>,
@@ -106,10 +108,19 @@ pub(crate) struct Definition<'a> {
 
 impl Definition<'_> {
     /// Checks the result of the statement and updates the guards, in the client's transaction on all shards.
-    pub(crate) async fn finish(&self, instances: &mut [&mut Instance]) -> Result<Catalog, QueryError> {
-        let snapshots = snapshots(instances).await?;
-        let first = &snapshots[0];
-        let after = Catalog::new(first.clone(), self.placements(first)?, self.settings.shards);
+    pub(crate) async fn finish(
+        &self,
+        instances: &mut [&mut Instance],
+    ) -> Result<(Catalog, Vec<Reading>), QueryError> {
+        let mut readings = Reading::of_all(instances, self.earlier).await?;
+        let mut placements = self.placements(&readings[0].whole.snapshot)?;
+        if self.concerns_unread(&readings[0], &placements) {
+            readings = Reading::of_all(instances, &[]).await?;
+            placements = self.placements(&readings[0].whole.snapshot)?;
+        }
+
+        let first = &readings[0].whole.snapshot;
+        let after = Catalog::new(first.clone(), placements, self.settings.shards);
         if let Some(fault) = after.faults.iter().find(|fault| !self.before.faults.contains(fault)) {
             // The snapshot of REPEATABLE READ can show a relation twice if another transaction has changed it before this one.
             let mut oids = HashSet::new();
@@ -120,13 +131,12 @@ impl Definition<'_> {
             return Err(refused(name, &fault.why).into());
         }
         let wanted = Wanted { first, placements: &after.placements, unchecked: &[] };
-        for ((instance, own), place) in instances.iter_mut().zip(&snapshots).zip(&*after.oids) {
-            let statements = wanted.statements(instance.target.shard, own).into_values().flatten();
+        for (instance, reading) in instances.iter_mut().zip(&readings) {
+            let statements = wanted.statements(instance.target.shard, &reading.fresh).into_values().flatten();
             let statements = statements.collect::<Vec<_>>().join(";\n");
             if self.settings.shards > 1 && !statements.is_empty() {
                 instance.query(&statements).await?;
             }
-            place.get_or_init(|| Arc::new(Oids::new(first, own)));
         }
         for (oid, _) in after.placements.iter().filter(|(_, it)| it.sharding.is_none() && !it.misplaced) {
             let Some(table) = first.relation(*oid) else { continue };
@@ -137,7 +147,24 @@ impl Definition<'_> {
                 return Err(refused(&table.name, "its rows would differ between shards").into());
             }
         }
-        Ok(after)
+        Ok((after, readings))
+    }
+
+    /// Whether tables or functions need other guards, although their own definitions have not changed.
+    fn concerns_unread(&self, first: &Reading, placements: &Placements) -> bool {
+        let after = &first.whole.snapshot;
+        if Arc::ptr_eq(after, &first.fresh) {
+            return false;
+        }
+
+        let is_first_sharded = self.before.sharded().next().is_none()
+            && placements.values().any(|placement| placement.sharding.is_some());
+        let is_placed_unread = placements.iter().any(|(oid, placement)| {
+            first.fresh.relation(*oid).is_none() && self.before.placements.get(oid) != Some(placement)
+        });
+        is_first_sharded
+            || is_placed_unread
+            || relatives(after, placements) != relatives(&self.before.snapshot, &self.before.placements)
     }
 
     fn placements(&self, after: &Snapshot) -> Result<Placements, SqlError> {

@@ -26,37 +26,52 @@ const FUNCTIONS: [&str; 8] = [
     include_str!("rights.sql"),
 ];
 /// The comment of the schema. Version 1 has none.
-pub(super) const VERSION: u32 = 7;
-/// One router at a time, between the DDL of clients, and also while a move has frozen the schema. Commits queue behind a wait
+pub(super) const VERSION: u32 = 8;
+/// One router at a time. Our own tables may not exist yet. This lock holds up no DDL, and users cannot ask for it.
+const BEGIN_INSTALL: &str = "BEGIN; LOCK pg_event_trigger IN SHARE UPDATE EXCLUSIVE MODE";
+/// Between the DDL of clients, and also while a move has frozen the schema. Commits queue behind a wait
 /// for our other tables, so that is short.
 const BEGIN_UPGRADE: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE; LOCK quartet.state IN EXCLUSIVE MODE; \
     SET LOCAL quartet.moving = on; SET LOCAL lock_timeout = '2s';";
 
 pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
+    while first_statements(instance).await?.is_some() {
+        let Err(error) = install_in_turn(instance).await else { break };
+        instance.query("ROLLBACK").await?;
+        // A router of an earlier version takes no turn, and may have been faster.
+        if !matches!(error.code(), SqlState::DUPLICATE_SCHEMA | SqlState::UNIQUE_VIOLATION) {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+async fn install_in_turn(instance: &mut Instance) -> Result<(), QueryError> {
+    instance.query(BEGIN_INSTALL).await?;
+    let script = first_statements(instance).await?.map(|first| {
+        let functions = FUNCTIONS.concat().replace("{DETOURS}", DETOURS);
+        format!("{first}{functions}COMMENT ON SCHEMA quartet IS '{VERSION}';")
+    });
+    instance.query(&format!("{} COMMIT", script.unwrap_or_default())).await.map(drop)
+}
+
+/// What must run before [`FUNCTIONS`]. `None` if the schema is up to date.
+async fn first_statements(instance: &mut Instance) -> Result<Option<String>, QueryError> {
     let state = format!(
         "SELECT CASE WHEN pg_get_userbyid(nspowner) <> current_user THEN 'foreign' \
          WHEN obj_description(oid, 'pg_namespace')::int >= {VERSION} THEN 'current' ELSE 'old' END \
          FROM pg_namespace WHERE nspname = 'quartet'"
     );
-    loop {
-        let first = match &instance.value(&state).await?[..] {
-            "current" => return Ok(()),
-            "old" => BEGIN_UPGRADE.to_owned(),
-            "foreign" => {
-                let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
-                return Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)
-                    .hint("Connect to each shard's instance and rename it.")
-                    .into());
-            }
-            _ => INSTALL.concat(),
-        };
-        let functions = FUNCTIONS.concat().replace("{DETOURS}", DETOURS);
-        match instance.query(&format!("{first}{functions}COMMENT ON SCHEMA quartet IS '{VERSION}'")).await {
-            // Another router was faster.
-            Err(error) if matches!(error.code(), SqlState::DUPLICATE_SCHEMA | SqlState::UNIQUE_VIOLATION) => {
-            }
-            installed => return installed.map(drop),
+    match &instance.value(&state).await?[..] {
+        "current" => Ok(None),
+        "old" => Ok(Some(BEGIN_UPGRADE.to_owned())),
+        "foreign" => {
+            let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
+            Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)
+                .hint("Connect to each shard's instance and rename it.")
+                .into())
         }
+        _ => Ok(Some(INSTALL.concat())),
     }
 }
 

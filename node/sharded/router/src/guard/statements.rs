@@ -23,6 +23,7 @@ pub(super) struct Wanted<'a> {
 
 impl Wanted<'_> {
     /// The missing statements, by the table's OID on shard 0. Statements about no table have the key 0.
+    /// They are only for what `own` has, which may be a part of the shard.
     pub(super) fn statements(&self, shard: u16, own: &Snapshot) -> BTreeMap<u32, Vec<String>> {
         let by_path: HashMap<&str, &Relation> = own.relations.iter().map(|it| (&it.path[..], it)).collect();
         let mut sharded = self.placements.clone();
@@ -40,8 +41,8 @@ impl Wanted<'_> {
         all.entry(0)
             .or_default()
             .extend(drawing.filter_map(|it| rewritten(it, |sql| with_lent_values(&with_shared_time(sql)))));
-        for first in self.first.relations.iter().filter(|it| it.table && it.owned) {
-            let Some(table) = by_path.get(&first.path[..]) else { continue };
+        for first in self.first.relations.iter().filter(|relation| relation.table) {
+            let Some(table) = by_path.get(&first.path[..]).filter(|table| table.owned) else { continue };
             let (placement, statements) =
                 (self.placements.get(&first.oid), all.entry(first.oid).or_default());
             let is_relative = relatives.contains(&first.oid);

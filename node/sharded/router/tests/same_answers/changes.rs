@@ -28,6 +28,13 @@ const DDL: &str = "CREATE TABLE t# (a serial PRIMARY KEY, b int, at date DEFAULT
     CREATE POLICY p# ON t# USING (a IN (SELECT a FROM t#) AND now() > 'epoch')
     CREATE RULE r# AS ON INSERT TO t# DO ALSO DELETE FROM t#
     CREATE TRIGGER k# BEFORE UPDATE ON t# FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()
+    CREATE CONSTRAINT TRIGGER k# AFTER UPDATE ON t# FROM t# FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()
+    CREATE FUNCTION h#(t#) RETURNS SETOF t# LANGUAGE plpgsql AS 'BEGIN PERFORM now(), nextval(''n#''); END'
+    CREATE INDEX j# ON t# ((a + g#()))
+    CREATE TYPE y# AS ENUM ('a')
+    CREATE TYPE y# AS (a char(#1))
+    ALTER TYPE y# ALTER ATTRIBUTE a TYPE text
+    DO $$ BEGIN EXECUTE 'ALTER TABLE t# ALTER a DROP IDEN' || 'TITY'; END $$
     CREATE DOMAIN o# AS t#
     ALTER TABLE t# ADD c# t#[]
     ALTER TABLE t# ADD c# o#
@@ -37,6 +44,8 @@ const DDL: &str = "CREATE TABLE t# (a serial PRIMARY KEY, b int, at date DEFAULT
     ALTER TABLE t# ADD CONSTRAINT k# UNIQUE (a)
     ALTER TABLE t# ALTER b SET DEFAULT nextval('n#')
     ALTER TABLE t# ALTER b SET DEFAULT 't#'::regclass::int
+    ALTER TABLE t# ALTER a DROP IDENTITY
+    ALTER TABLE t# ATTACH PARTITION t# DEFAULT
     ALTER TABLE t# ALTER b TYPE int8
     ALTER TABLE t# DROP c# CASCADE
     ALTER TABLE t# DROP CONSTRAINT k#
@@ -58,6 +67,10 @@ const DDL: &str = "CREATE TABLE t# (a serial PRIMARY KEY, b int, at date DEFAULT
     DROP SEQUENCE n# CASCADE
     DROP SCHEMA x# CASCADE
     DROP INDEX CONCURRENTLY j#
+    DROP INDEX j#
+    DROP POLICY p# ON t#
+    DROP RULE r# ON t#
+    DROP TYPE y#
     DROP TRIGGER k# ON t#
     DO $$ BEGIN ALTER TABLE t# ADD c# int; DROP TABLE t#; EXCEPTION WHEN OTHERS THEN END $$
     SET LOCAL session_replication_role = replica; ALTER TABLE t# ADD c# int";
@@ -66,13 +79,13 @@ async fn value(client: &Client, sql: &str) -> Option<String> {
     client.query_one(&format!("SELECT ({sql})::text"), &[]).await.unwrap().get(0)
 }
 
-async fn read_whole(client: &Client) -> (Snapshot, Hashes) {
+pub(crate) async fn read_whole(client: &Client) -> (Snapshot, Hashes) {
     let rows = client.query("SELECT description FROM quartet.describe_changes('{}')", &[]).await.unwrap();
     let relations = rows[1..].iter().map(|row| Described::parse(row.get(0)).unwrap());
     Snapshot::parse(rows[0].get(0)).unwrap().with_relations(relations.collect())
 }
 
-fn random_ddl(random: &mut fastrand::Rng) -> String {
+pub(crate) fn random_ddl(random: &mut fastrand::Rng) -> String {
     if random.u8(..5) == 0 {
         return random.choice(stamps::CHANGES.concat()).unwrap().to_owned();
     }
@@ -93,6 +106,7 @@ fn the_changes_of_random_ddl_give_the_whole_catalog() {
         let mut bookmark = value(&reader, "quartet.bookmark()").await.unwrap();
         let (mut snapshot, mut hashes) = read_whole(&reader).await;
         let mut compare = async |after: &str| {
+            // As routers of version 7 ask.
             let changes = value(&reader, &format!("quartet.describe_since('{bookmark}')")).await;
             let whole = read_whole(&reader).await;
             let Some(changes) = changes.map(|text| Changes::parse(&text).unwrap()) else {
@@ -134,9 +148,50 @@ fn the_changes_of_random_ddl_give_the_whole_catalog() {
 }
 
 #[test]
+fn a_transaction_follows_its_own_random_ddl_and_rollbacks() {
+    test(async |cluster| {
+        let client = cluster.shards[0].superuser().await;
+        run(&client, "SELECT quartet.bookmark()").await;
+        run(&client, "BEGIN; LOCK quartet.definitions IN ROW EXCLUSIVE MODE; SET search_path = public").await;
+        run(&client, stamps::SCHEMA).await;
+
+        let mut bookmark = value(&client, "quartet.current_bookmark()").await.unwrap();
+        let mut known = read_whole(&client).await;
+        let mut random = seeded();
+        let (mut steps, mut partial) = (0, 0);
+        while steps < sized(300, 1500) {
+            let sql = random_ddl(&mut random);
+            if client.batch_execute(&format!("SAVEPOINT s; {sql}")).await.is_err() {
+                run(&client, "ROLLBACK TO s; RELEASE s").await;
+                continue;
+            }
+
+            steps += 1;
+            let whole = read_whole(&client).await;
+            if let Some(changes) =
+                value(&client, &format!("quartet.describe_since('{bookmark}', true)")).await
+            {
+                partial += 1;
+                let (snapshot, _) = Changes::parse(&changes).unwrap().apply(&known.0, &known.1).unwrap();
+                assert!(snapshot.fingerprint == whole.0.fingerprint, "{sql}\n{snapshot:?}\n{:?}", whole.0);
+            }
+
+            if random.u8(..5) == 0 {
+                run(&client, "ROLLBACK TO s").await;
+            } else {
+                bookmark = value(&client, "quartet.current_bookmark()").await.unwrap();
+                known = whole;
+            }
+            run(&client, "RELEASE s").await;
+        }
+        assert!(partial > steps / 2, "only {partial} of {steps} readings were partial");
+    });
+}
+
+#[test]
 fn a_query_after_ddl_reads_nothing_of_other_tables() {
-    /// The description of PostgreSQL's own functions and types, and a few relations, from both shards.
-    const BYTES: std::ops::Range<usize> = 30_000..60_000;
+    /// The description of a few relations, from both shards.
+    const BYTES: std::ops::Range<usize> = 1000..15_000;
     const PER_TRANSACTION: usize = 100;
     const RUNS_MAX: usize = 10;
 

@@ -66,6 +66,10 @@ impl Server {
         copy
     }
 
+    pub(crate) fn log(&self) -> String {
+        self.running.process.output()
+    }
+
     pub(crate) fn port(&self) -> u16 {
         self.running.port
     }
@@ -145,6 +149,15 @@ impl Cluster {
 
     pub(crate) async fn with(change: impl FnOnce(&mut Settings)) -> Self {
         Self::over(vec![Server::start(), Server::start()], change).await
+    }
+
+    pub(crate) async fn with_one_shard(server: Server) -> Self {
+        Self::over(vec![server], |settings| {
+            settings.shards = 1;
+            settings.tables.clear();
+            settings.reference_tables.clear();
+        })
+        .await
     }
 
     pub(crate) async fn over(shards: Vec<Server>, change: impl FnOnce(&mut Settings)) -> Self {

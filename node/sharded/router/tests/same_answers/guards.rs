@@ -7,6 +7,8 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::changes::read_whole;
+use crate::fetching::lines;
 use crate::fixture::{Cluster, Server, shared};
 use crate::sessions::{TABLE, ids, refused, run, test};
 
@@ -205,5 +207,49 @@ fn a_database_with_the_released_schema_gets_the_checks_of_stored_code() {
         let client = cluster.client().await;
         assert_eq!(refused(&client, "DO 'BEGIN DELETE FROM data; END'").await, "0A000");
         assert_eq!(ids(&client).await, [1, 9]);
+    });
+}
+
+#[test]
+fn version_7_of_the_schema_is_upgraded_and_still_answers_its_routers() {
+    const OBJECTS: &str = "CREATE FUNCTION f() RETURNS date LANGUAGE sql AS 'SELECT now()::date';
+        CREATE DOMAIN day AS date DEFAULT now() CHECK (VALUE <= f()) CHECK (VALUE <= now());
+        CREATE TABLE home (id serial, made day, at date DEFAULT now() CHECK (at <= now()));
+        CREATE POLICY past ON home USING (at < now()); CREATE VIEW shown AS SELECT id, now() FROM home;
+        CREATE FUNCTION next(home) RETURNS int8 LANGUAGE sql AS $$ SELECT nextval('home_id_seq') $$;
+        CREATE TYPE mood AS ENUM ('good'); CREATE EXTENSION citext";
+
+    shared().block_on(async {
+        let server = Server::start();
+        let superuser = server.superuser().await;
+        run(&superuser, "SET search_path = pg_catalog, pg_temp; SET check_function_bodies = off").await;
+        run(&superuser, include_str!("schema_33dee755.sql")).await;
+        run(&superuser, "UPDATE quartet.state SET hash = 'md5', guarded = true").await;
+        run(&server.client("postgres").await, OBJECTS).await;
+
+        let (before, _) = read_whole(&superuser).await;
+        let cluster = Cluster::with_one_shard(server).await;
+        cluster.shards[0].until("obj_description('quartet'::regnamespace, 'pg_namespace')::int > 7").await;
+        let (after, _) = read_whole(&superuser).await;
+        assert!(before.fingerprint == after.fingerprint, "{before:?}\n{after:?}");
+
+        let bookmark = lines(&superuser, "SELECT quartet.bookmark()").await.concat();
+        run(&cluster.client().await, "BEGIN; ALTER TABLE home ADD more int; SELECT more FROM home; COMMIT")
+            .await;
+        let changes =
+            lines(&superuser, &format!("SELECT quartet.describe_since('{bookmark}')")).await.concat();
+        assert!(changes.contains("more") && changes.contains("quartet.functions"), "{changes}");
+    });
+}
+
+#[test]
+fn several_routers_set_up_a_database_without_errors_in_the_log() {
+    shared().block_on(async {
+        let cluster = Cluster::start().await;
+        let (one, other) = tokio::join!(cluster.client(), cluster.other_client());
+        tokio::join!(run(&one, "SELECT 1"), run(&other, "SELECT 1"));
+        for log in cluster.shards.iter().map(Server::log) {
+            assert!(!log.contains("ERROR"), "{log}");
+        }
     });
 }

@@ -24,6 +24,7 @@ mod keys;
 #[cfg(test)]
 mod literals;
 #[cfg(test)]
+mod long_migrations;
 mod lookups;
 #[cfg(test)]
 mod migrations;

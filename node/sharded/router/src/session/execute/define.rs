@@ -1,7 +1,5 @@
 //! Runs DDL and other commands on all shards.
 
-use std::sync::Arc;
-
 use pg_query::NodeEnum;
 use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{Bind, SqlError};
@@ -58,6 +56,9 @@ impl Executor<'_> {
         }
 
         self.transaction.connections.settings.note_change();
+        if statement.is_passive() && !self.may_use_temporary(statement) {
+            return self.run_at_home(execution.of_command()).await;
+        }
         let tag = self.route(execution.of_command()).await?;
         if self.may_use_temporary(statement) {
             self.read_temporary().await?;
@@ -68,8 +69,11 @@ impl Executor<'_> {
     /// Runs the command on one shard after the other, in one transaction if PostgreSQL allows that.
     async fn command(&mut self, statement: &Statement, command: Command) -> Result<String, QueryError> {
         let settings = self.context.router.shards.settings.borrow().clone();
-        let mut before =
-            if command == Command::Lock { self.catalog().await? } else { self.current_catalog().await? };
+        let mut before = match self.transaction.last_catalog() {
+            Some(own) => own,
+            None if command == Command::Lock => self.catalog().await?,
+            None => self.current_catalog().await?,
+        };
         let only = self.context.direct.or(statement.truncates_only_first_shard(&before.schema).then_some(0));
         let shards = only.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
         if statement.adds_data() {
@@ -121,10 +125,11 @@ impl Executor<'_> {
             statement.effects_of_command(&before.schema),
         );
 
+        let plans_epoch = self.transaction.plans_epoch(&before);
         let mut tags = Vec::new();
         for connection in &connections {
             if only.is_none() {
-                begin_scope(self.transaction.connections.get(*connection)?, statement, &before)?;
+                begin_scope(self.transaction.connections.get(*connection)?, statement, &before, plans_epoch)?;
             }
             let has_policies = is_checked && connection.shard > 0;
             if has_policies {
@@ -146,13 +151,19 @@ impl Executor<'_> {
 
         self.check_indexes(&shards, &invalid).await?;
         if is_checked {
+            let earlier = self.transaction.earlier_snapshots().await?;
             let mut instances = self.transaction.connections.several(&connections);
             let names = statement.scan.relations.iter().map(|(_, name)| &name[..]).collect();
-            let definition =
-                Definition { before: &before, settings: &settings, names, created: created_table(statement) };
-            let after = Arc::new(definition.finish(&mut instances).await?);
+            let definition = Definition {
+                before: &before,
+                earlier: &earlier,
+                settings: &settings,
+                names,
+                created: created_table(statement),
+            };
+            let (after, readings) = definition.finish(&mut instances).await?;
             check_new_columns(&before, &after, &mut instances[1..]).await?;
-            self.transaction.note_definition(after);
+            self.transaction.note_definition(after, readings);
         }
 
         for instance in self.transaction.connections.several(&connections) {
@@ -218,11 +229,21 @@ fn created_table(statement: &Statement) -> Option<&str> {
     create.relation.as_ref().map(|relation| &relation.relname[..])
 }
 
-fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog) -> std::io::Result<()> {
-    instance.forget_old_plans(catalog.snapshot.fingerprint);
-    if instance.target.shard > 0 && statement.computes_only_on_first_shard(&catalog.schema) {
+fn begin_scope(
+    instance: &mut Instance,
+    statement: &Statement,
+    catalog: &Catalog,
+    plans_epoch: u64,
+) -> std::io::Result<()> {
+    let is_repeated = instance.target.shard > 0 && statement.computes_only_on_first_shard(&catalog.schema);
+    if is_repeated || !statement.is_passive() {
+        // On the other shards, the guards accept plans for a command that they reject for a query, and more if it is repeated.
+        let scope = if instance.target.shard == 0 { 0 } else { 2 + u64::from(is_repeated) };
+        instance.forget_old_plans(plans_epoch ^ scope);
+    }
+
+    if is_repeated {
         instance.queue(REPEATED)?;
-        instance.distrust_plans();
     } else if matches!(statement.node, NodeEnum::TruncateStmt(_)) {
         instance.queue(REPEATED_INSERTS)?;
     }

@@ -11,7 +11,7 @@ use crate::session::filter::Filter;
 
 impl Executor<'_> {
     /// A shard's own Service shows everything.
-    pub(super) async fn reads_catalog(&self, statement: &Statement) -> Result<bool, QueryError> {
+    pub(super) async fn reads_catalog(&mut self, statement: &Statement) -> Result<bool, QueryError> {
         let may =
             statement.action == Action::Query && self.context.direct.is_none() && !self.client.has_filter();
         if !may || !guard::reads_catalog(statement) {

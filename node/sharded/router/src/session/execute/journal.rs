@@ -1,7 +1,5 @@
 //! DDL in stored code. Shard 0 runs the code and keeps a journal of its commands, which the other shards then repeat.
 
-use std::sync::Arc;
-
 use quartet_pgwire::SqlError;
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{Action, Command, Creation, Effects, Route, Schema};
@@ -68,15 +66,17 @@ impl Executor<'_> {
         let shards: Vec<u16> = (0..before.schema.shards).collect();
         let connections = self.transaction.enter_for_more(&shards, false).await?;
         self.transaction.connections.settings.note_change();
+        let earlier = self.transaction.earlier_snapshots().await?;
         let mut instances = self.transaction.connections.several(&connections);
         instances[0].query(&format!("{LOCK_DEFINITIONS}; {BEGIN_SCOPE}")).await?;
         for instance in &mut instances[1..] {
             repeat(instance, commands).await?;
         }
-        let definition = Definition { before, settings: &settings, names: Vec::new(), created: None };
-        let after = definition.finish(&mut instances).await?;
+        let definition =
+            Definition { before, earlier: &earlier, settings: &settings, names: Vec::new(), created: None };
+        let (after, readings) = definition.finish(&mut instances).await?;
         instances.into_iter().try_for_each(|instance| instance.queue(END_SCOPE))?;
-        self.transaction.note_definition(Arc::new(after));
+        self.transaction.note_definition(after, readings);
         Ok(())
     }
 }

@@ -111,7 +111,7 @@ impl<'a> Executor<'a> {
             statement.node,
             NodeEnum::AlterTableStmt(_) | NodeEnum::DoStmt(_) | NodeEnum::ReindexStmt(_)
         );
-        if may_rebuild && shards.len() > 1 && self.transaction.is_open() {
+        if may_rebuild && !statement.is_passive() && shards.len() > 1 && self.transaction.is_open() {
             return self.indexes().invalid().await;
         }
         Ok(Vec::new())

@@ -197,12 +197,15 @@ impl Executor<'_> {
     }
 
     /// The catalog as the session sees it. Direct access to a shard needs none.
-    pub(super) async fn catalog(&self) -> Result<Arc<Catalog>, QueryError> {
+    pub(super) async fn catalog(&mut self) -> Result<Arc<Catalog>, QueryError> {
         if self.context.direct.is_some() {
             static EMPTY: std::sync::LazyLock<Arc<Catalog>> = std::sync::LazyLock::new(Arc::default);
             return Ok(EMPTY.clone());
         }
-        match self.transaction.uncommitted_catalog().or_else(|| self.catalog_of_attempt()) {
+        if self.transaction.has_definitions() {
+            return Box::pin(self.transaction.uncommitted_catalog()).await;
+        }
+        match self.catalog_of_attempt() {
             Some(own) => Ok(own),
             None => self.context.router.catalogs.get(&self.context.database).await,
         }
@@ -234,9 +237,9 @@ impl Executor<'_> {
     }
 
     /// Reads the catalog again if it lacks a relation of the statement.
-    pub(super) async fn catalog_for(&self, statement: &Statement) -> Result<Arc<Catalog>, QueryError> {
+    pub(super) async fn catalog_for(&mut self, statement: &Statement) -> Result<Arc<Catalog>, QueryError> {
         let catalog = self.catalog().await?;
-        let is_shared = self.context.direct.is_none() && self.transaction.uncommitted_catalog().is_none();
+        let is_shared = self.context.direct.is_none() && !self.transaction.has_definitions();
         if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
             return Box::pin(self.context.router.catalogs.reload(&self.context.database)).await;
         }

@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 use pg_query::NodeEnum;
 use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan::catalog::Catalog;
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
-use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{Effects, Parameters, Route};
 
 use super::response::is_refusal;
@@ -282,8 +282,8 @@ impl Executor<'_> {
     }
 
     /// The catalog with all DDL that has been confirmed so far, unless the transaction has its own.
-    pub(super) async fn current_catalog(&self) -> Result<Arc<Catalog>, QueryError> {
-        if self.context.direct.is_some() || self.transaction.uncommitted_catalog().is_some() {
+    pub(super) async fn current_catalog(&mut self) -> Result<Arc<Catalog>, QueryError> {
+        if self.context.direct.is_some() || self.transaction.has_definitions() {
             return self.catalog().await;
         }
         self.context.router.catalogs.current(&self.context.database).await
@@ -291,35 +291,26 @@ impl Executor<'_> {
 
     /// The session's catalog with this version, or a later one.
     async fn catalog_with(&mut self, version: u64) -> Result<Arc<Catalog>, QueryError> {
-        match self.transaction.uncommitted_catalog() {
+        match self.transaction.last_catalog() {
             None => self.context.router.catalogs.at_least(&self.context.database, Some(version)).await,
-            Some(own) if own.snapshot.version() >= Some(version) => Ok(own),
+            Some(own) if own.snapshot.version() >= Some(version) => self.catalog().await,
             Some(_) => self.read_uncommitted_catalog(version).await,
         }
     }
 
-    /// Only the transaction's own connections show both its definitions and those that others have committed.
     async fn read_uncommitted_catalog(&mut self, version: u64) -> Result<Arc<Catalog>, QueryError> {
         let settings = self.context.router.shards.settings.borrow().clone();
-        let shards: Vec<u16> = (0..settings.shards).collect();
-        let mut snapshots = Vec::new();
-        for connection in self.transaction.enter_for_more(&shards, false).await? {
-            snapshots.push(Arc::new(guard::snapshot(self.transaction.connections.get(connection)?).await?));
-        }
+        let readings = self.transaction.read_definitions().await?;
 
-        let first = &snapshots[0];
+        let first = &readings[0].whole.snapshot;
         // The snapshot of REPEATABLE READ hides the definitions that others have committed.
         if first.version() < Some(version) {
             return Err(guard::concurrent_change().into());
         }
 
-        let catalog =
-            Arc::new(Catalog::new(first.clone(), guard::in_effect(first, &settings), settings.shards));
-        for (own, place) in snapshots.iter().zip(&*catalog.oids) {
-            place.get_or_init(|| Arc::new(Oids::new(first, own)));
-        }
-        self.transaction.note_definition(catalog.clone());
-        Ok(catalog)
+        let catalog = Catalog::new(first.clone(), guard::in_effect(first, &settings), settings.shards);
+        self.transaction.note_definition(catalog, readings);
+        self.catalog().await
     }
 
     /// The rest of the statement needs no check.

@@ -40,8 +40,7 @@ impl Transaction {
             }
         }
 
-        let has_defined =
-            self.take_defined() || self.open.as_ref().is_some_and(|open| open.catalog.is_some());
+        let has_defined = self.take_defined() || self.has_definitions();
         if has_defined {
             self.context.router.catalogs.finish_change(&self.context.database).await;
         }
@@ -100,7 +99,7 @@ impl Open {
         committer: Committer<'_>,
         mut instances: &mut [&mut Instance],
     ) -> Result<(), QueryError> {
-        let changes_only_rows = self.changes.is_empty() && self.catalog.is_none();
+        let changes_only_rows = self.changes.is_empty() && self.definitions.is_none();
         for instance in instances.iter_mut() {
             instance.notices.clear();
             // The transaction may have been made read-only, or have got deferred triggers.
@@ -108,7 +107,8 @@ impl Open {
                 changes_only_rows && self.steps.iter().all(|step| step.savepoint.is_some());
         }
 
-        let has_version = self.catalog.as_ref().is_some_and(|catalog| catalog.snapshot.version().is_some());
+        let catalog = self.definitions.as_ref().and_then(|definitions| definitions.catalog.as_ref());
+        let has_version = catalog.is_some_and(|catalog| catalog.snapshot.version().is_some());
         if has_version && instances.len() > 1 {
             Box::pin(renew_version(instances)).await?;
         }

@@ -9,6 +9,7 @@
 //! | `participants` | brings the shards of a statement into the transaction |
 //! | `snapshot`, `clock`, `settings` | give all participants the same snapshot, `now()` and settings |
 //! | `savepoints` | keeps the savepoints, and rolls back to one |
+//! | `definitions` | the catalog with the transaction's own DDL |
 //! | `end` | commits or rolls back |
 //! | `cursors`, `listen` | cursors and LISTEN, which can outlast a transaction |
 //! | `tenant` | the shard that `SET LOCAL quartet.key` has chosen |
@@ -17,6 +18,7 @@
 
 mod clock;
 pub(super) mod cursors;
+mod definitions;
 mod end;
 mod listen;
 pub(super) mod participants;
@@ -31,10 +33,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quartet_pgwire::{SqlError, SqlState};
-use quartet_plan::catalog::Catalog;
 use quartet_plan::{Statement, Step};
 
 use self::cursors::Cursors;
+use self::definitions::Definitions;
 use self::listen::Listening;
 use self::participants::{Isolation, Participant};
 use self::timers::Timers;
@@ -109,8 +111,10 @@ struct Open {
     tenant: Option<tenant::Tenant>,
     /// Names of the cursors with stored rows that a cursor or portal of the client may still read.
     kept: Vec<Arc<str>>,
-    /// The catalog with uncommitted definitions.
-    catalog: Option<Arc<Catalog>>,
+    /// `None` until it has run DDL.
+    definitions: Option<Definitions>,
+    /// See [`Transaction::plans_epoch`].
+    plans_epoch: Option<u64>,
     /// `None` while the session's timers apply.
     timers: Option<Timers>,
 }
@@ -125,7 +129,7 @@ struct Savepoint {
     name: String,
     /// A number from the session's counter.
     number: u64,
-    catalog: Option<Arc<Catalog>>,
+    definitions: Option<Definitions>,
     timers: Option<Timers>,
 }
 
@@ -192,7 +196,8 @@ impl Transaction {
             begun_on: None,
             changes: Changes::default(),
             copied_triggers: Vec::new(),
-            catalog: None,
+            definitions: None,
+            plans_epoch: None,
             timers: None,
             is_chained: false,
             tenant: None,

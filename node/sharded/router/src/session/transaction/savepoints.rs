@@ -14,7 +14,7 @@ impl Transaction {
             let savepoint = Some(Savepoint {
                 name: name.to_owned(),
                 number: self.counter,
-                catalog: transaction.catalog.clone(),
+                definitions: transaction.definitions.clone(),
                 timers: transaction.timers,
             });
             transaction.steps.push(Repeated { sql: sql.to_owned(), savepoint });
@@ -28,7 +28,7 @@ impl Transaction {
 
         let savepoint = transaction.steps[at].savepoint.as_ref();
         let number = savepoint.map_or(0, |savepoint| savepoint.number);
-        transaction.catalog = savepoint.and_then(|savepoint| savepoint.catalog.clone());
+        transaction.definitions = savepoint.and_then(|savepoint| savepoint.definitions.clone());
         transaction.timers = savepoint.and_then(|savepoint| savepoint.timers);
         transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
         let first = transaction.participants.first().map(|participant| participant.connection);

@@ -77,12 +77,14 @@ impl Transaction {
         catalog: &Catalog,
         effects: Effects,
     ) {
-        if statement.action != Action::FirstShard && self.context.direct.is_none() {
+        if statement.action != Action::FirstShard && self.context.direct.is_none() && !statement.is_passive()
+        {
+            let epoch = self.plans_epoch(catalog);
             for connection in connections {
                 let is_confined = self.is_confined_to(connection.shard);
                 let Ok(instance) = self.connections.get(*connection) else { continue };
                 // The guards check code when it is planned, so its plans must not outlast the key.
-                instance.forget_old_plans(catalog.snapshot.fingerprint ^ u64::from(is_confined));
+                instance.forget_old_plans(epoch ^ u64::from(is_confined));
                 if is_confined {
                     // Fails only for a zero byte in the text.
                     let _ = instance.queue(super::tenant::CONFINE);

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use quartet_pgwire::{SqlError, SqlState, TransactionStatus};
-use quartet_plan::catalog::{Catalog, Placements};
+use quartet_plan::catalog::Catalog;
 
 use super::{Kind, Open, Transaction};
-use crate::instance::QueryError;
 use crate::session::connections::Connection;
 use crate::topology::Role;
 
@@ -65,35 +64,6 @@ impl Transaction {
     /// The number of the last savepoint that still exists.
     pub(in crate::session) fn innermost_savepoint(&self) -> Option<u64> {
         self.open.as_ref()?.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.number))
-    }
-
-    pub(in crate::session) fn uncommitted_catalog(&self) -> Option<Arc<Catalog>> {
-        self.open.as_ref()?.catalog.clone()
-    }
-
-    pub(in crate::session) fn note_definition(&mut self, after: Arc<Catalog>) {
-        if let Some(open) = &mut self.open {
-            open.catalog = Some(after);
-        }
-    }
-
-    /// With one shard, after a statement: any code may have run DDL.
-    pub(in crate::session) async fn follow_definitions(&mut self) -> Result<(), QueryError> {
-        if self.is_single_statement() || !self.take_defined() {
-            return Ok(());
-        }
-        match self.first_participant() {
-            None => Box::pin(self.context.router.catalogs.finish_change(&self.context.database)).await,
-            Some(home) => {
-                let snapshot = Box::pin(crate::guard::snapshot(self.connections.get(home)?)).await?;
-                self.note_definition(Arc::new(Catalog::new(Arc::new(snapshot), Placements::new(), 1)));
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn take_defined(&mut self) -> bool {
-        self.connections.all().any(|instance| std::mem::take(&mut instance.has_defined))
     }
 
     /// Keeps these cursors open until the transaction has ended.

@@ -1,0 +1,110 @@
+//! The catalog of a transaction with DDL, which no other session sees.
+//!
+//! With several shards, each command is checked with the catalog after it. One shard has no guards, so its catalog is read
+//! only when a statement needs it.
+
+use std::sync::Arc;
+
+use quartet_plan::catalog::{Catalog, Oids, Placements};
+
+use super::Transaction;
+use crate::guard::{Bookmarked, Reading};
+use crate::instance::QueryError;
+use crate::session::connections::Connection;
+
+/// A savepoint keeps a copy.
+#[derive(Clone, Default)]
+pub(super) struct Definitions {
+    /// `None` if the only shard has run DDL since it was read.
+    pub(super) catalog: Option<Arc<Catalog>>,
+    /// The last snapshot of each shard, if the transaction has read any.
+    shards: Vec<Arc<Bookmarked>>,
+}
+
+impl Transaction {
+    pub(in crate::session) fn has_definitions(&self) -> bool {
+        self.definitions().is_some()
+    }
+
+    /// With several shards, for the checks of DDL. It may lack the shards' OIDs.
+    pub(in crate::session) fn last_catalog(&self) -> Option<Arc<Catalog>> {
+        self.definitions()?.catalog.clone()
+    }
+
+    /// For a statement of a transaction that [has definitions](Self::has_definitions).
+    pub(in crate::session) async fn uncommitted_catalog(&mut self) -> Result<Arc<Catalog>, QueryError> {
+        let catalog = if let Some(catalog) = self.last_catalog() {
+            catalog
+        } else {
+            let readings = self.read_definitions().await?;
+            let catalog = Catalog::new(readings[0].whole.snapshot.clone(), Placements::new(), 1);
+            self.note_definition(catalog, readings)
+        };
+
+        let shards = self.definitions().into_iter().flat_map(|definitions| &definitions.shards);
+        for (own, place) in shards.zip(&*catalog.oids).skip(1) {
+            place.get_or_init(|| Arc::new(Oids::new(&catalog.snapshot, &own.snapshot)));
+        }
+        Ok(catalog)
+    }
+
+    /// Only the transaction's own connections show both its definitions and those that others have committed.
+    pub(in crate::session) async fn read_definitions(&mut self) -> Result<Vec<Reading>, QueryError> {
+        let earlier = self.earlier_snapshots().await?;
+        let connections: Vec<_> = (0..self.context.router.shards.count()).map(Connection::primary).collect();
+        for connection in &connections {
+            // `several` leaves out a connection that is lost.
+            self.connections.get(*connection)?;
+        }
+        Reading::of_all(&mut self.connections.several(&connections), &earlier).await
+    }
+
+    /// Those from which the next reading continues.
+    pub(in crate::session) async fn earlier_snapshots(&self) -> Result<Vec<Arc<Bookmarked>>, QueryError> {
+        match self.definitions().filter(|definitions| !definitions.shards.is_empty()) {
+            Some(definitions) => Ok(definitions.shards.clone()),
+            None => Box::pin(self.context.router.catalogs.bookmarked(&self.context.database)).await,
+        }
+    }
+
+    pub(in crate::session) fn note_definition(
+        &mut self,
+        after: Catalog,
+        readings: Vec<Reading>,
+    ) -> Arc<Catalog> {
+        let catalog = Arc::new(after);
+        if let Some(open) = &mut self.open {
+            let shards = readings.into_iter().map(|reading| reading.whole).collect();
+            open.definitions = Some(Definitions { catalog: Some(catalog.clone()), shards });
+        }
+        catalog
+    }
+
+    /// With one shard, after a statement: any code may have run DDL.
+    pub(in crate::session) async fn follow_definitions(&mut self) {
+        if self.is_single_statement() || !self.take_defined() {
+            return;
+        }
+        match self.open.as_mut().filter(|open| !open.participants.is_empty()) {
+            Some(open) => open.definitions.get_or_insert_default().catalog = None,
+            None => Box::pin(self.context.router.catalogs.finish_change(&self.context.database)).await,
+        }
+    }
+
+    /// A connection discards its plans when this number changes. From its first DDL on, a transaction has its own, so it
+    /// gets no plans of other sessions. It keeps those that it makes, as on one server: ours take longer than the DDL.
+    pub(in crate::session) fn plans_epoch(&mut self, catalog: &Catalog) -> u64 {
+        match self.open.as_mut().filter(|open| open.definitions.is_some()) {
+            Some(open) => *open.plans_epoch.get_or_insert_with(|| uuid::Uuid::new_v4().as_u64_pair().1),
+            None => catalog.snapshot.fingerprint,
+        }
+    }
+
+    pub(super) fn take_defined(&mut self) -> bool {
+        self.connections.all().any(|instance| std::mem::take(&mut instance.has_defined))
+    }
+
+    fn definitions(&self) -> Option<&Definitions> {
+        self.open.as_ref()?.definitions.as_ref()
+    }
+}
