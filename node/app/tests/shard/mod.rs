@@ -10,6 +10,7 @@ mod elections;
 mod faults;
 mod instance;
 mod journal;
+mod logs;
 mod moves;
 mod operation;
 mod overload;

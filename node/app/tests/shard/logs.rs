@@ -1,0 +1,67 @@
+//! A healthy database logs little.
+
+use quartet_test_support::{Process, sized, until, until_true};
+
+use super::cluster::{Cluster, Layout};
+use super::users::edit;
+
+const START_LINES_MAX: usize = 200;
+/// Each new session logs its first statement.
+const IDLE_LINES_MAX: usize = 10;
+
+fn logs(cluster: &Cluster) -> Vec<String> {
+    let instances = cluster.shards.iter().flatten().map(|instance| &instance.process);
+    instances.chain(cluster.routers.iter().map(|router| &router.process)).map(Process::output).collect()
+}
+
+/// Waits until an instance of shard 0 has probed its server and reported so often.
+async fn reports(cluster: &Cluster, ordinal: usize, count: u64) {
+    let sequence = async || Some(cluster.overview(0).await?.instances[ordinal].report.sequence);
+    let first = until("the topology answers", &sequence).await;
+    until_true("the instance reports", async || sequence().await >= Some(first + count)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_logs_no_errors_and_an_idle_database_next_to_nothing() {
+    let mut cluster = Cluster::start(Layout { routers: 3, shards: vec![2, 1], ..Layout::default() }).await;
+    cluster.session().await.batch_execute("INSERT INTO data VALUES (1)").await.unwrap();
+    let primary = cluster.primary(0).await;
+
+    let setting = "SELECT WHERE current_setting('log_statement') = 'all'";
+    let started = logs(&cluster);
+    edit(&cluster, "database-0.json", |settings| settings["parameters"]["log_statement"] = "all".into());
+    for instance in &cluster.shards[0] {
+        let session = until("it answers", async || instance.superuser().await).await;
+        until("it logs all statements", async || session.query_one(setting, &[]).await.ok()).await;
+    }
+    cluster.session().await.batch_execute("INSERT INTO data VALUES (42)").await.unwrap();
+    until_true("a user's statement is logged", async || logs(&cluster)[primary].contains("VALUES (42)"))
+        .await;
+
+    let before = logs(&cluster);
+    reports(&cluster, primary, sized(10, 100)).await;
+    for (before, after) in before.iter().zip(logs(&cluster)) {
+        let idle = &after[before.len()..];
+        assert!(idle.lines().count() <= IDLE_LINES_MAX, "{idle}");
+    }
+    for log in started {
+        // This test tries to log in until its database exists.
+        let lines: Vec<_> =
+            log.lines().filter(|line| !line.contains(r#"database "app" does not exist"#)).collect();
+        let errors: Vec<_> =
+            lines.iter().filter(|line| line.contains("ERROR") || line.contains("FATAL")).collect();
+        assert!(errors.is_empty(), "{errors:#?}");
+        assert!(lines.len() < START_LINES_MAX, "{log}");
+    }
+
+    // A replica that knows no primary dials one all the time.
+    cluster.routers.iter_mut().for_each(|router| router.process.kill());
+    let replica = &mut cluster.shards[0][1 - primary];
+    replica.kill();
+    let before = replica.process.output().len();
+    replica.start();
+    until_true("it has dialled", async || replica.process.output()[before..].contains("waiting for WAL"))
+        .await;
+    let log = replica.process.output().split_off(before);
+    assert!(!log.contains("FATAL"), "{log}");
+}
