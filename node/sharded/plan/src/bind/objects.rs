@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use pg_query::protobuf::a_const::Val;
-use pg_query::protobuf::{AExpr, AExprKind, SubLink, SubLinkType, TypeCast};
+use pg_query::protobuf::{AExpr, AExprKind, SubLink, SubLinkType, TypeCast, UpdateStmt};
 use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_client::sharding::bare;
 use quartet_pgwire::{SqlError, Type};
@@ -30,10 +30,13 @@ impl Statement {
     /// The statement for one execution. Its plan must not be used with other parameters.
     #[must_use]
     pub fn with_portable_parameters(&self, Parameters { bind, types }: Parameters<'_>) -> Self {
+        let is_text = |at: usize| {
+            matches!(types.get(at).copied().and_then(Type::from_oid), Some(Type::TEXT | Type::VARCHAR))
+        };
         let is_portable = |at: &usize| match &bind.values[*at] {
             None => true,
             // The router translates an object.
-            Some(value) if bind.is_binary(*at) => {
+            Some(value) if bind.is_binary(*at) && !is_text(*at) => {
                 types.get(*at).is_some_and(|oid| is_oid_of_object_type(*oid)) || is_low_integer(value)
             }
             Some(value) => is_portable_text(&String::from_utf8_lossy(value)),
@@ -51,13 +54,14 @@ pub(super) fn compares_object_with_number(bound: &Bound<'_>, statement: &Stateme
     shapes.any(|shape| shape.columns.iter().any(holds_objects)) && Finder::search(bound, statement).is_found
 }
 
-/// Whether it uses a system column or a type of one server, other than to test whether an object has a given name.
+/// Whether it uses a system column or a type of one server, other than to name an object that it compares, assigns or
+/// searches with.
 pub(crate) fn uses_physical_values(bound: &Bound<'_>, statement: &Statement) -> bool {
-    let tested = Finder::search(bound, statement).tested_casts;
+    let harmless = Finder::search(bound, statement).harmless_casts;
     let mut is_found = false;
     walk(&statement.node, |part| match part {
         Part::Node(NodeRef::ColumnRef(column)) => is_found |= is_system_column(&last_name(&column.fields)),
-        Part::Node(NodeRef::TypeName(name)) if !tested.contains(&name.location) => {
+        Part::Node(NodeRef::TypeName(name)) if !harmless.contains(&name.location) => {
             is_found |= is_local_type(&last_name(&name.names));
         }
         _ => {}
@@ -93,6 +97,12 @@ fn is_portable_text(text: &str) -> bool {
     if is_array { text.split(['{', '}', ',', '"']).all(is_portable) } else { is_portable(text) }
 }
 
+fn casts_to_whole_text(cast: &TypeCast) -> bool {
+    cast.type_name
+        .as_ref()
+        .is_some_and(|name| name.typmods.is_empty() && is_one_of("text varchar", &last_name(&name.names)))
+}
+
 fn is_low_integer(binary: &[u8]) -> bool {
     binary.split_last_chunk().is_some_and(|(high, low)| {
         high.iter().all(|byte| *byte == 0) && u32::from(u16::from_be_bytes(*low)) < FIRST_OWN
@@ -125,8 +135,8 @@ struct Finder<'a> {
     outputs: HashMap<(QueryId, usize), Kind>,
     function_items: HashMap<RelationId, Kind>,
     is_found: bool,
-    /// The positions of the types in tests such as `object = 'name'::regclass`.
-    tested_casts: BTreeSet<i32>,
+    /// The positions of the types in casts such as `object = 'name'::regclass`, whose results stay objects.
+    harmless_casts: BTreeSet<i32>,
 }
 
 impl<'a> Finder<'a> {
@@ -137,7 +147,7 @@ impl<'a> Finder<'a> {
             outputs: HashMap::new(),
             function_items: HashMap::new(),
             is_found: false,
-            tested_casts: BTreeSet::new(),
+            harmless_casts: BTreeSet::new(),
         };
         walk(&statement.node, |part| {
             if let Part::Node(node) = part {
@@ -158,6 +168,12 @@ impl<'a> Finder<'a> {
     fn visit(&mut self, node: NodeRef<'_>) {
         match node {
             NodeRef::AExpr(test) => self.operation(test),
+            NodeRef::UpdateStmt(update) => self.assignments(update),
+            NodeRef::FuncCall(call) if self.bound.functions.is_of_text_search(&function_name(call)) => {
+                if let Some(configuration) = call.args.first() {
+                    self.note_casts(configuration);
+                }
+            }
             NodeRef::CaseExpr(case) => {
                 for branch in &case.args {
                     if let Some(NodeEnum::CaseWhen(when)) = &branch.node
@@ -169,6 +185,21 @@ impl<'a> Finder<'a> {
             }
             NodeRef::SubLink(link) => self.compare_with_query(link),
             _ => {}
+        }
+    }
+
+    fn assignments(&mut self, update: &UpdateStmt) {
+        let bound = self.bound;
+        let target = update.relation.as_ref().and_then(|range| bound.references.table(range));
+        let Some(shape) = target.and_then(|target| bound.table(target)?.shape) else { return };
+
+        for assignment in &update.target_list {
+            if let Some(NodeEnum::ResTarget(assignment)) = &assignment.node
+                && let Some(value) = &assignment.val
+                && shape.columns.iter().any(|column| column.name == assignment.name && holds_objects(column))
+            {
+                self.note_casts(value);
+            }
         }
     }
 
@@ -205,14 +236,14 @@ impl<'a> Finder<'a> {
         }
     }
 
-    /// `tested` is an object or an array of them, and is compared with another.
-    fn note_casts(&mut self, tested: &Node) {
-        match &tested.node {
-            Some(NodeEnum::TypeCast(cast)) if self.highest_of_parts(tested) == Kind::Portable => {
-                self.tested_casts.extend(cast.type_name.as_ref().map(|name| name.location));
+    /// `object` is an object or an array of them, and is used as such.
+    fn note_casts(&mut self, object: &Node) {
+        match &object.node {
+            Some(NodeEnum::TypeCast(cast)) if self.highest_of_parts(object) == Kind::Portable => {
+                self.harmless_casts.extend(cast.type_name.as_ref().map(|name| name.location));
             }
             Some(NodeEnum::AArrayExpr(_) | NodeEnum::CoalesceExpr(_)) => {
-                let parts = parts(tested).unwrap_or_default();
+                let parts = parts(object).unwrap_or_default();
                 if parts.iter().all(|part| matches!(self.expression(part), Kind::Object | Kind::Portable)) {
                     for part in parts {
                         self.note_casts(part);
@@ -265,6 +296,9 @@ impl<'a> Finder<'a> {
                 when.result.as_deref().map_or(Kind::Unknown, |result| self.expression(result))
             }
             Some(NodeEnum::TypeCast(cast)) if self.casts_to_object(cast) => Kind::Object,
+            Some(NodeEnum::TypeCast(cast)) if casts_to_whole_text(cast) => {
+                self.highest_of_parts(node).min(Kind::Unknown)
+            }
             Some(NodeEnum::FuncCall(call)) if self.returns_object(&function_name(call)) => Kind::Object,
             Some(NodeEnum::FuncCall(call)) if function_name(call) == "unnest" && call.args.len() == 1 => {
                 self.highest_of_parts(node)

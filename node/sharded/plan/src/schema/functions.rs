@@ -107,6 +107,11 @@ impl Functions {
         self.class(name) == Some(Class::ManyRows)
     }
 
+    /// Whether its first argument may be a configuration or dictionary of text search.
+    pub(crate) fn is_of_text_search(&self, name: &str) -> bool {
+        self.class(name) == Some(Class::TextSearch)
+    }
+
     /// Random values and the aggregates that can be merged count as portable.
     pub(crate) fn is_portable(&self, node: &Node) -> bool {
         self.operands(node).is_some_and(|all| all.into_iter().all(|it| self.is_portable(it)))

@@ -25,6 +25,7 @@ mod keys;
 mod literals;
 #[cfg(test)]
 mod long_migrations;
+#[cfg(test)]
 mod lookups;
 #[cfg(test)]
 mod migrations;

@@ -98,15 +98,16 @@ const DEFINITIONS: &str = "CREATE TEXT SEARCH CONFIGURATION own (COPY = simple);
     CREATE TEXT SEARCH DICTIONARY own (TEMPLATE = simple); CREATE SCHEMA own; CREATE FUNCTION own() RETURNS int RETURN 1;
     CREATE OPERATOR ### (leftarg = int, rightarg = int, function = int4pl)";
 const COLUMN: &str = "CREATE DOMAIN a_TYPE AS TYPE; CREATE FUNCTION the_TYPE() RETURNS TYPE STABLE RETURN OWN::text::TYPE;
-    ALTER TABLE data ADD OBJECT TYPE; UPDATE data SET OBJECT = OWN; UPDATE data SET OBJECT = BUILTIN WHERE id IN (2, 9);
+    ALTER TABLE data ADD OBJECT TYPE; UPDATE data SET OBJECT = OWN::TYPE; UPDATE data SET OBJECT = BUILTIN WHERE id IN (2, 9);
     ALTER TABLE countries ADD OBJECT TYPE; UPDATE countries SET OBJECT = OWN";
-const CONDITIONS: [&str; 18] = [
+const CONDITIONS: [&str; 19] = [
     "OBJECT IN (OWN, BUILTIN)",
     "OBJECT NOT IN (BUILTIN, BUILTIN)",
     "OBJECT IN (OWN, NULL)",
     "OBJECT = OWN",
     "OBJECT <> 0",
     "OBJECT = OWN::TYPE",
+    "OBJECT = OWN::varchar::TYPE",
     "OBJECT = OWN::a_TYPE",
     "OBJECT = the_TYPE()",
     "OBJECT = TYPE(OWN)",
@@ -166,6 +167,9 @@ fn objects_are_compared_with_names_as_on_one_server() {
             }
         }
         assert!(wrong.is_empty(), "{wrong:#?}");
+
+        let search = "UPDATE data SET value = to_tsvector('own'::regconfig, 'Runs') RETURNING id, value";
+        assert_eq!(simple(&many, search).await.sorted(false), simple(&one, search).await.sorted(false));
     });
 }
 
@@ -224,6 +228,11 @@ fn a_parameter_is_refused_only_while_it_is_an_oid_of_shard_0() {
                 assert_eq!(code(&client.execute(&update, &[harmful]).await.unwrap_err()), "0A000", "{rest}");
             }
         }
+
+        let by_name = "UPDATE data SET about = $1::regclass WHERE about = $1::regclass";
+        let update = client.prepare_typed(by_name, &[Type::TEXT]).await.unwrap();
+        assert_eq!(client.execute(&update, &[&"t8"]).await.unwrap(), 1);
+        assert_eq!(code(&client.execute(&update, &[&oid.to_string()]).await.unwrap_err()), "0A000");
 
         run(&client, "PREPARE remove AS DELETE FROM data WHERE id = 8 AND about IN ($1, $2)").await;
         assert_eq!(simple(&client, "EXECUTE remove('t8', 't9')").await, Answer::Changed(1));
