@@ -24,7 +24,7 @@ const USERS: &str = "200";
 
 pub async fn check(paths: &Paths, progress: &Progress, profile: &str) -> Result<()> {
     tools::ensure(paths, progress, tools::Need::Clients).await?;
-    let newman = newman(paths).await.context("install newman")?;
+    let newman = npm_program(paths, NEWMAN, "newman").await.context("install newman")?;
     let base = free_ports()?;
     let (sync, storage) = (base, base + MEMBERS);
     let arguments = format!("--console off --http-base {sync} --storage-base {storage}");
@@ -66,21 +66,21 @@ async fn use_all(paths: &Paths, newman: &Path, sync: &str, storage: &str) -> Res
 }
 
 /// npm and its packages look for `node` in PATH.
-fn search_path(paths: &Paths) -> OsString {
+pub(crate) fn search_path(paths: &Paths) -> OsString {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":");
     path.push(paths.bin());
     path
 }
 
-/// Installs newman into the cache if it is missing.
-async fn newman(paths: &Paths) -> Result<PathBuf> {
-    let folder = paths.cache().join("npm").join(NEWMAN);
-    let program = folder.join("node_modules/.bin/newman");
+/// A program of this package. Installs it into the cache if it is missing.
+pub(crate) async fn npm_program(paths: &Paths, package: &str, name: &str) -> Result<PathBuf> {
+    let folder = paths.cache().join("npm").join(package);
+    let program = folder.join("node_modules/.bin").join(name);
     if !program.is_file() {
         let install =
             Command::new(tools::path(paths, "npm")).args(["install", "--no-audit", "--no-fund", "--prefix"]);
-        let install = install.arg(&folder).arg(NEWMAN).env("PATH", search_path(paths)).deadline(DEADLINE);
+        let install = install.arg(&folder).arg(package).env("PATH", search_path(paths)).deadline(DEADLINE);
         install.logged(&paths.logs().join("npm.log")).await?;
     }
     Ok(program)

@@ -6,6 +6,7 @@
 
 mod distance;
 pub(super) mod lookups;
+mod migrations;
 pub(super) mod moves;
 mod servers;
 pub(super) mod tpch;
@@ -27,9 +28,10 @@ use crate::wait::until;
 use servers::{Database, Layout, Process, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
-const PARTS: [&str; 6] =
-    ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows", DISTANT];
+const PARTS: [&str; 7] =
+    ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows", DISTANT, MIGRATIONS];
 const DISTANT: &str = "distant";
+const MIGRATIONS: &str = "migrations";
 const ROUNDS: usize = 3;
 const IDLE_CLIENTS: u32 = 5000;
 const COPIED_ROWS: u32 = 300_000;
@@ -86,11 +88,14 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let node = settings::node(progress, rust::installed_node(paths)).await?;
     in_folder(async |folder| {
         let mut result = json!({});
-        if wanted.iter().any(|part| *part != DISTANT) {
+        if wanted.iter().any(|part| ![DISTANT, MIGRATIONS].contains(part)) {
             result = measure(&node, folder, &wanted, progress).await?;
         }
         if wanted.contains(&DISTANT) {
             distance::measure(&node, folder, progress, &mut result).await?;
+        }
+        if wanted.contains(&MIGRATIONS) {
+            migrations::measure(paths, &node, folder, progress, &mut result).await?;
         }
         Ok(result)
     })
