@@ -97,8 +97,12 @@ impl Admin {
         let old = self.volume_of(pod).await?;
         let uid = self.stage.api::<Pod>().get(pod).await?.uid().context("no UID")?;
         self.follow("Replace a volume", &format!("{variables}POD={pod}")).await?;
+        until("another volume", DEADLINE, async || {
+            ensure!(self.volume_of(pod).await? != old, "{pod} still has the volume {old}");
+            Ok(())
+        })
+        .await?;
         self.stage.wait_replaced(pod, &uid, DEADLINE).await?;
-        ensure!(self.volume_of(pod).await? != old, "{pod} still has the volume {old}");
         Ok(old)
     }
 

@@ -20,9 +20,10 @@ pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accep
         .await?
         .with_context(|| format!("{pod} has no volume: PersistentVolumeClaim {claim_name} not found"))?;
     let resource = Resource::of(kubectl, &claim).await?;
+    let was_up = kubectl.find::<Pod>("pod", pod).await?.is_some_and(|live| is_ready(&live));
     dialog.confirm(&consequences(&resource, pod).await?)?;
     if !accept_loss {
-        let take_turn = async |now: &Resource| turn::take(now, pod).await;
+        let take_turn = async |now: &Resource| turn::take(now, pod, was_up).await;
         dialog.until(&resource, "nothing was changed", take_turn).await?;
     }
 

@@ -22,9 +22,9 @@ enum Obstacle {
     Refusal(String),
 }
 
-/// Ends with the pod marked, if it is this pod's turn.
-pub(super) async fn take(resource: &Resource, pod: &str) -> Result<Step> {
-    Ok(match mark_if_free(resource, pod).await {
+/// Ends with the pod marked, if it is this pod's turn. `was_up`: it was ready when the command began.
+pub(super) async fn take(resource: &Resource, pod: &str, was_up: bool) -> Result<Step> {
+    Ok(match mark_if_free(resource, pod, was_up).await {
         Ok(None) => Step::Break(Ok(format!("Replacing the volume of {pod}."))),
         Ok(Some(Obstacle::WaitFor(what))) => {
             Step::Continue(format!("Waiting for {what}. --accept-loss does not wait."))
@@ -41,23 +41,27 @@ pub(super) fn voters(resource: &Resource) -> usize {
     members.filter(|member| member["voter"] == true || member["role"] == "Voter").count()
 }
 
-async fn mark_if_free(resource: &Resource, pod: &str) -> Result<Option<Obstacle>> {
-    if let Some(found) = Box::pin(obstacle(resource, pod)).await? {
+async fn mark_if_free(resource: &Resource, pod: &str, was_up: bool) -> Result<Option<Obstacle>> {
+    if let Some(found) = Box::pin(obstacle(resource, pod, was_up)).await? {
         return Ok(Some(found));
     }
 
     mark::set(&resource.kubectl, pod, true).await?;
-    let again = Box::pin(obstacle(resource, pod)).await;
+    let again = Box::pin(obstacle(resource, pod, was_up)).await;
     if !matches!(again, Ok(None)) {
         mark::set(&resource.kubectl, pod, false).await?;
     }
     again
 }
 
-async fn obstacle(resource: &Resource, pod: &str) -> Result<Option<Obstacle>> {
+async fn obstacle(resource: &Resource, pod: &str, was_up: bool) -> Result<Option<Obstacle>> {
     let set_name = set_of(pod);
     let pods = resource.members().await?;
     let is_up = pods.iter().any(|live| name(live) == pod && is_ready(live));
+    // Less is checked for a pod that is down. A restart during the wait must not have that effect.
+    if was_up && !is_up {
+        return Ok(Some(Obstacle::WaitFor(format!("{pod} to become ready again"))));
+    }
     if is_up && let Some(found) = obstacle_of_ready_pod(resource) {
         return Ok(Some(found));
     }
