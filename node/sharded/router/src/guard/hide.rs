@@ -152,8 +152,11 @@ pub(crate) fn as_written(value: Bytes) -> Bytes {
             _ => (before, after),
         };
         let is_own_word = !before.ends_with(|last: char| last.is_alphanumeric() || last == '_');
-        let (name, after) = clock_call(after).filter(|_| is_own_word).unwrap_or(("quartet".into(), after));
-        written.extend([before, &name]);
+        let call = clock_call(after).filter(|_| is_own_word);
+        // The name of a database needs a schema after it.
+        let schema = if call.is_some() && before.ends_with('.') { "pg_catalog." } else { "" };
+        let (name, after) = call.unwrap_or(("quartet".into(), after));
+        written.extend([before, schema, &name]);
         rest = after;
     }
     (written + rest).into()
@@ -190,7 +193,7 @@ mod tests {
 
         #[test]
         fn a_body_is_shown_as_it_was_written(
-            body in "(((?i-u)now ?\\(\\)|current_date|localtime(\\(3\\))?|current_timestamp)[ ,;]|'now\\(\\)' |quartet |é |my_quartet\\.now\\(\\) ){0,6}",
+            body in "(((?i-u)now ?\\(\\)|current_date|localtime(\\(3\\))?|current_timestamp)[ ,;]|'now\\(\\)' |app\\.pg_catalog\\.now\\(\\) |quartet |é |my_quartet\\.now\\(\\) ){0,6}",
         ) {
             let stored = shared_time(&body, None).unwrap_or(body.clone());
             prop_assert_eq!(as_written(stored.into()), body);
