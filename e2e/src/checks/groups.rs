@@ -63,6 +63,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "mariadb-tests/transfers" = Galera, core: "servers::galera::transfers::";
     "mariadb-tests/platform" = Galera: "servers::galera::platform::";
     "mariadb-tests/votes" = Galera: "servers::galera::votes::";
+    "mariadb-tests/waits" = Galera: "servers::galera::waits::", "servers::galera::logs::";
     "mariadb-tests/import" = Galera: "servers::galera::import::";
     "mariadb-tests/migrations" = Galera, only_long: "servers::galera::migrations::";
     "mariadb-tests/repairs" = Galera, only_long: "servers::galera::repairs::", "servers::galera::compared::";
