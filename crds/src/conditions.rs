@@ -182,7 +182,7 @@ words! {
             => "See [A member is down](operations.md#a-member-is-down).",
         CopiesUnknown: "StorageCluster: there is no leader, or its version does not report copies."
             => "If this lasts, see the condition `LeaderElected`, and check `image`.",
-        RefillStuck: "StorageCluster: a replaced volume has received no copy for 30 minutes. Evictions are allowed again, \
+        RefillStuck: "StorageCluster: no copy for a replaced volume or a growth has arrived for 30 minutes. Evictions are allowed again, \
                       and can lose the last copy of a file. Ready stays True."
             => "Replace no other node or volume. See [Copies are missing](operations.md#copies-are-missing).",
         Rebalancing: "StorageCluster: copies are being adjusted to new members, zones or settings.",
@@ -205,7 +205,7 @@ words! {
         Restoring: "The cluster is being created from a backup.",
         RestoreFailed: "The backup cannot be found, read or used. The members try again, and serve no clients."
             => "See [When a restore fails](backups.md#when-a-restore-fails).",
-        MemberBlocked: "A member's data is damaged, and the member does not take part."
+        MemberBlocked: "A member does not take part: its data is damaged, or its MariaDB keeps failing."
             => "See [A member's data is damaged](operations.md#a-members-data-is-damaged).",
         MemberEmpty: "A member lost its data and cannot rejoin until a majority of the other members is available."
             => "Bring the other members back.",

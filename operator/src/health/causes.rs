@@ -182,7 +182,7 @@ impl PodHealth<'_> {
             if pods::lacks_image(container) {
                 let cause =
                     Cause::new(Rank::Blocked, format!("the image {} cannot be pulled", container.image));
-                return Some(cause.then("check its name and spec.imagePullSecrets"));
+                return Some(cause.then("check its name, spec.imagePullPolicy and spec.imagePullSecrets"));
             }
             return Some(Cause::new(Rank::Blocked, pods::of_container(container)?));
         }

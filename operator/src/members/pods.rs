@@ -117,7 +117,7 @@ pub fn problem(pod: Option<&Pod>) -> Option<&'static str> {
     }
     let status = pod.status.as_ref()?;
     if is(status, "PodScheduled", "False") {
-        return Some("no node has room for it or its volume; see `kubectl describe pod`");
+        return Some("no node fits its requests, its volume and spec.scheduling; see `kubectl describe pod`");
     }
     if status.phase.as_deref() == Some("Pending") && !is(status, "PodScheduled", "True") {
         return Some("waiting for its volume; if this lasts, see `kubectl describe pvc`");
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(waiting("ContainerCreating", 0), waiting("PodInitializing", 0));
         assert!(problem_of(&json!({"phase": "Pending"})).contains("volume"));
         let unscheduled = json!({"conditions": [{"type": "PodScheduled", "status": "False"}]});
-        assert!(problem_of(&unscheduled).contains("no node has room"));
+        assert!(problem_of(&unscheduled).contains("no node fits"));
         assert!(problem(None).is_some());
     }
 }

@@ -26,7 +26,7 @@ pub enum RecoveryError {
     #[error("cannot run {PROGRAM} to recover the position")]
     Run(#[source] io::Error),
     /// `corrupt`: InnoDB reported corrupt data. Otherwise the cause may be a full disk or a wrong setting, for example.
-    #[error("InnoDB recovery failed ({how}): {errors}")]
+    #[error("MariaDB cannot start ({how}): {errors}")]
     Failed { how: String, errors: String, corrupt: bool },
 }
 
