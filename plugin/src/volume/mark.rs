@@ -13,8 +13,10 @@ use crate::objects::name;
 const ANNOTATION: &str = "quartet.dev/replacing-volume";
 
 pub(super) async fn set(kubectl: &Kubectl, pod: &str, is_marked: bool) -> Result<()> {
-    let Some(live) = kubectl.find::<Pod>("pod", pod).await? else { return Ok(()) };
-    let patch = json!({"metadata": {"annotations": {ANNOTATION: live.metadata.uid.filter(|_| is_marked)}}});
+    let Some(uid) = kubectl.find::<Pod>("pod", pod).await?.map(|live| live.metadata.uid) else {
+        return Ok(());
+    };
+    let patch = json!({"metadata": {"annotations": {ANNOTATION: uid.filter(|_| is_marked)}}});
 
     match kubectl.patch(&format!("pod/{pod}"), &patch).await {
         Err(error) if is_forbidden(&error) => match volume_of(kubectl, pod).await? {

@@ -24,7 +24,7 @@ enum Obstacle {
 
 /// Ends with the pod marked, if it is this pod's turn. `was_up`: it was ready when the command began.
 pub(super) async fn take(resource: &Resource, pod: &str, was_up: bool) -> Result<Step> {
-    Ok(match mark_if_free(resource, pod, was_up).await {
+    Ok(match Box::pin(mark_if_free(resource, pod, was_up)).await {
         Ok(None) => Step::Break(Ok(format!("Replacing the volume of {pod}."))),
         Ok(Some(Obstacle::WaitFor(what))) => {
             Step::Continue(format!("Waiting for {what}. --accept-loss does not wait."))

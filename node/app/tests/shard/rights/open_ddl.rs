@@ -145,7 +145,7 @@ async fn run_beside_grants(cluster: &Cluster, shard: usize, commands: &[(&str, S
         let client = session(cluster, OWNER).await;
         client.batch_execute(&format!("SET application_name = t{number}")).await.unwrap();
         running.push(tokio::spawn(async move {
-            client.batch_execute(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
+            client.batch_execute(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
         }));
         let waits = format!(
             "SELECT query FROM pg_stat_activity WHERE application_name = 't{number}' AND wait_event_type = 'Lock'"
