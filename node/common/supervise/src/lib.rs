@@ -5,10 +5,12 @@ mod children;
 pub mod files;
 mod oom;
 pub mod procfs;
+mod shutdown;
 pub mod state;
 
 pub use children::Children;
 pub use oom::OomKills;
+pub use shutdown::Shutdown;
 
 /// Syncs the whole file system that contains `path`.
 pub fn sync_file_system(path: &std::path::Path) -> std::io::Result<()> {

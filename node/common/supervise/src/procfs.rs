@@ -33,7 +33,7 @@ pub fn works(process: Pid) -> bool {
 }
 
 /// A field after the process name: 0 is the state, 1 the parent. The name is in parentheses and can contain anything.
-fn field(process: &Path, number: usize) -> io::Result<String> {
+pub(crate) fn field(process: &Path, number: usize) -> io::Result<String> {
     let stat = fs::read(process.join("stat"))?;
     let stat = String::from_utf8_lossy(&stat);
     let field = stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(number));
