@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quartet_client::backup::options::{self, ExtendedTarget, OptionsFile, RequestStyle};
+use quartet_client::backup::standby::{self, Standby};
 use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
 use quartet_supervise::files::{self, FileError};
 use serde::de::DeserializeOwned;
@@ -34,6 +35,7 @@ struct Files {
     backup: Option<ExtendedTarget>,
     restore: Option<Restore>,
     restore_style: RequestStyle,
+    standby: Option<Standby>,
 }
 
 impl Backups {
@@ -56,6 +58,11 @@ impl Backups {
     /// While there is one, the member must not create an empty cluster.
     pub fn restore(&self) -> Option<Restore> {
         self.files.borrow().restore.clone()
+    }
+
+    /// Like [`Self::restore`], which a standby lacks if the bucket's Secret is lost.
+    pub fn standby(&self) -> Option<Standby> {
+        self.files.borrow().standby.clone()
     }
 
     /// The prefix of [`Self::target`]. While the settings name this place, each request is repeated for 5 minutes, with
@@ -134,7 +141,8 @@ impl Backups {
         why
     }
 
-    pub(crate) fn retry(&self) -> Option<String> {
+    /// Why a request to the bucket has been repeated for some time.
+    pub fn retry(&self) -> Option<String> {
         self.retry.lock().unwrap_or_else(PoisonError::into_inner).upgrade().as_deref().cloned()
     }
 
@@ -169,12 +177,16 @@ impl Files {
             None => optional::<Target>(&folder.join(BACKUP_FILE))?.map(ExtendedTarget::from),
         };
         let mut restore = optional::<Restore>(&folder.join(RESTORE_FILE))?;
+        let standby = optional::<Standby>(&folder.join(standby::FILE))?;
+        if let (Some(restore), Some(standby)) = (&mut restore, &standby) {
+            restore.chosen.clone_from(&standby.chosen);
+        }
 
         let buckets = backup.iter_mut().map(|backup| &mut backup.target.s3);
         for s3 in buckets.chain(restore.iter_mut().map(|restore| &mut restore.s3)) {
             Environment::of_process().complete(s3);
         }
-        Ok(Self { backup, restore, restore_style: options.restore })
+        Ok(Self { backup, restore, restore_style: options.restore, standby })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Backups of all kinds: the members' settings, and `/v1/backups` on the authenticated port.
 
 pub mod options;
+pub mod standby;
 
 use std::collections::BTreeMap;
 use std::fmt;
