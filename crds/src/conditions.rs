@@ -234,6 +234,8 @@ words! {
         Imported: "The import is done, and clients can write.",
         MovePreview: "ShardedDatabase: `moves.preview` is true, so the changed spec starts no move. The old shards serve."
             => "Read `status.move.preview`. Then set `moves.preview` to false, or revert the spec.",
+        Following: "ShardedDatabase: the standby replays the source's archive. It serves no clients."
+            => "To promote it, set `restore.follow` to false.",
     }
 }
 

@@ -58,6 +58,10 @@ pub const CONDITIONS: [Type; 7] = [
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = common::only_for_sharded_database("backup", "fullEvery"),
+    validation = common::only_for_sharded_database("restore", "follow"),
+    validation = Rule::new("!has(self.storage.maxSize)")
+        .message("storage.maxSize is not supported by a SyncCluster; increase storage.size"),
 )]
 pub struct SyncClusterSpec {
     /// Number of members: 1, 3, 5 or 7.

@@ -13,6 +13,12 @@ pub(crate) fn restore_only_at_creation() -> Rule {
         .message("restore can be set only when the resource is created; create a new resource")
 }
 
+/// Rule of the specs of the other kinds.
+pub(crate) fn only_for_sharded_database(parent: &str, field: &str) -> Rule {
+    Rule::new(format!("!has(self.{parent}) || !has(self.{parent}.{field})"))
+        .message(format!("{parent}.{field} is supported only by a ShardedDatabase").as_str())
+}
+
 /// Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +36,11 @@ pub struct Backup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "duration::retention")]
     pub keep_for: Option<Duration>,
+    /// ShardedDatabase: time between full backups, such as `7d`. The backups between them are differential.
+    /// Default: every backup is full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "duration::retention")]
+    pub full_every: Option<Duration>,
     /// GaleraCluster: how new backups are compressed. Default: `none`.
     #[serde(
         default,
@@ -66,6 +77,10 @@ pub struct Restore {
     /// GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
+    /// ShardedDatabase: `true` creates a standby, which replays the source's archive and serves no clients.
+    /// A change to `false` promotes it, and cannot be undone. Not with `time`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<bool>,
 }
 
 fn default_backup() -> String {
@@ -172,6 +187,9 @@ pub struct StoredBackup {
     pub completed_at: Time,
     /// What this backup added to the bucket.
     pub bytes: i64,
+    /// ShardedDatabase: the full backup that this differential backup needs. Absent for a full backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<String>,
     /// When its data was read back and checked. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<Time>,
@@ -216,6 +234,15 @@ pub struct RestoreStatus {
     /// When the operator chose the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chosen_at: Option<Time>,
+    /// True if the resource was created as a standby.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+    /// Of a standby: the time in the source's history that a promotion would reach, or has reached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replayed_until: Option<Time>,
+    /// When the promotion of the standby began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted_at: Option<Time>,
     /// When all data was restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,

@@ -18,11 +18,11 @@ use serde::{Deserialize, Serialize};
 pub use access::Access;
 pub(crate) use access::galera_access;
 pub use activity::{ActivityStatus, LastFailure, Outage, OutageScope, WorkKind, WorkProgress};
-pub(crate) use backup::restore_only_at_creation;
 pub use backup::{
     Addressing, Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Compression, Restore,
     RestoreStatus, ServerSideEncryption, StoredBackup,
 };
+pub(crate) use backup::{only_for_sharded_database, restore_only_at_creation};
 pub(crate) use import::import_only_at_creation;
 pub use import::{Import, ImportDifference, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
@@ -156,12 +156,18 @@ fn default_password_key() -> String {
 #[x_kube(
     validation = Rule::new("quantity(self.size).compareTo(quantity('64Mi')) >= 0")
         .message("storage.size must be at least 64Mi"),
+    validation = Rule::new("!has(self.maxSize) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0")
+        .message("storage.maxSize must be at least storage.size"),
 )]
 pub struct StorageSpec {
     /// Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
     /// Can be increased if the StorageClass allows expansion, never decreased.
     #[serde(default = "default_size")]
     pub size: Bytes,
+    /// If set, volumes that are 80 % full grow by a quarter, up to this size. The StorageClass must allow expansion.
+    /// Not for a SyncCluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<Bytes>,
     /// StorageClass of the volumes. Default: the cluster's default class. A change applies to new claims:
     /// `kubectl quartet replace-volume` moves a member to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -175,7 +181,7 @@ fn default_size() -> Bytes {
 
 impl Default for StorageSpec {
     fn default() -> Self {
-        Self { size: default_size(), storage_class_name: None }
+        Self { size: default_size(), max_size: None, storage_class_name: None }
     }
 }
 

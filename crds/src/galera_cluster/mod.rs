@@ -49,6 +49,8 @@ pub use status::{
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = common::only_for_sharded_database("backup", "fullEvery"),
+    validation = common::only_for_sharded_database("restore", "follow"),
     validation = common::import_only_at_creation(),
     validation = Rule::new("!self.tls.enabled || self.sst.lowerAscii() != 'rsync'")
         .message("sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed"),

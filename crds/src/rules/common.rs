@@ -165,3 +165,26 @@ fn further_databases_are_listed_and_a_monitor_is_no_owner() {
         }
     }
 }
+
+#[test]
+fn the_limit_of_growth_is_at_least_the_size() {
+    let limit = |size: &str| json!({"storage": {"size": "1Gi", "maxSize": size}});
+    let [sync, storage, galera] = KINDS;
+    for kind in [storage, galera, Validator::of::<ShardedDatabase>()] {
+        kind.accepts(&limit("1024Mi"));
+        kind.accepts_update(&limit("1.5 GiB"), &limit("1Ti"));
+        kind.refuses(&limit("1GB"), "storage.maxSize must be at least storage.size");
+    }
+    sync.refuses(&limit("2Gi"), "storage.maxSize is not supported");
+}
+
+#[test]
+fn only_a_sharded_database_has_differential_backups_and_standbys() {
+    for (parent, field, value) in [("backup", "fullEvery", json!("7d")), ("restore", "follow", json!(true))] {
+        let spec = json!({parent: {"s3": {"bucket": "backups"}, field: value}});
+        Validator::of::<ShardedDatabase>().accepts(&spec);
+        for kind in KINDS {
+            kind.refuses(&spec, &format!("{parent}.{field} is supported only"));
+        }
+    }
+}

@@ -117,3 +117,22 @@ fn access_can_be_granted() {
     let users = json!([{"name": "web", "database": "app", "access": "granted"}]);
     KIND.accepts(&json!({"databases": [{"name": "app"}], "users": users}));
 }
+
+#[test]
+fn only_an_explicit_false_ends_a_standby_and_that_is_final() {
+    let plain = json!({"restore": {"s3": {"bucket": "backups"}}});
+    let [mut standby, promoted] =
+        [true, false].map(|follow| json!({"restore": {"s3": {"bucket": "backups"}, "follow": follow}}));
+    KIND.accepts_update(&standby, &standby);
+    KIND.accepts_update(&promoted, &standby);
+    for without in [&plain, &json!({})] {
+        KIND.refuses_update(without, &standby, "restore.follow cannot be removed");
+        KIND.accepts_update(without, &promoted);
+    }
+    for earlier in [&plain, &promoted] {
+        KIND.refuses_update(&standby, earlier, "restore.follow can become true only");
+    }
+
+    standby["restore"]["time"] = json!("2026-01-01T00:00:00Z");
+    KIND.refuses(&standby, "restore.follow cannot be used with restore.time");
+}

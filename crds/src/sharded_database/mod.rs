@@ -51,6 +51,12 @@ pub use status::{
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = Rule::new("!has(self.restore) || !has(self.restore.follow) || !has(self.restore.time)")
+        .message("restore.follow cannot be used with restore.time"),
+    validation = Rule::new(format!("!{} || {}", follows("self"), follows("oldSelf")))
+        .message("restore.follow can become true only when the resource is created; create a new standby"),
+    validation = Rule::new(format!("!{} || (has(self.restore) && has(self.restore.follow))", follows("oldSelf")))
+        .message("restore.follow cannot be removed from a standby; to promote it, set restore.follow to false"),
     validation = common::import_only_at_creation(),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
         .message("storage.size must be at least 512Mi: PostgreSQL needs some of it for its own files"),
@@ -143,6 +149,11 @@ pub struct ShardedDatabaseSpec {
     pub common: CommonSpec,
 }
 
+/// A part of a rule: whether `spec` is that of a standby.
+fn follows(spec: &str) -> String {
+    format!("(has({spec}.restore) && has({spec}.restore.follow) && {spec}.restore.follow)")
+}
+
 /// Values have no type, because YAML makes numbers and booleans of some. The operator checks them.
 fn parameters(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
@@ -165,7 +176,7 @@ fn default_replicas_per_shard() -> i32 {
 }
 
 fn default_storage() -> StorageSpec {
-    StorageSpec { size: Bytes::new("2Gi"), storage_class_name: None }
+    StorageSpec { size: Bytes::new("2Gi"), ..StorageSpec::default() }
 }
 
 impl Default for ShardedDatabaseSpec {

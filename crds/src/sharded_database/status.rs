@@ -124,6 +124,9 @@ pub struct InstanceStatus {
     /// Replication lag in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<i64>,
+    /// Bytes of the primary's WAL that the instance has not replayed yet. It replays them before it can become the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay_lag_bytes: Option<i64>,
     /// How full its volume is. Changes of less than 3 points are not written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_used_percent: Option<i32>,

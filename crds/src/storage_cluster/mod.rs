@@ -63,6 +63,8 @@ pub const CONDITIONS: [Type; 8] = [
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = common::only_for_sharded_database("backup", "fullEvery"),
+    validation = common::only_for_sharded_database("restore", "follow"),
     validation = Rule::new("!has(self.copies) || self.copies <= self.replicas")
         .message("copies must not exceed replicas: each copy of a file is on another member"),
 )]
@@ -110,7 +112,7 @@ fn default_replicas() -> i32 {
 }
 
 fn default_storage() -> StorageSpec {
-    StorageSpec { size: Bytes::new("5Gi"), storage_class_name: None }
+    StorageSpec { size: Bytes::new("5Gi"), ..StorageSpec::default() }
 }
 
 impl Default for StorageClusterSpec {

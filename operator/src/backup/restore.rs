@@ -66,6 +66,9 @@ pub(super) fn next<Call>(
         backup: None,
         point: None,
         chosen_at: None,
+        standby: false,
+        replayed_until: None,
+        promoted_at: None,
         completed_at: None,
     };
     let status = decision.status.restore.get_or_insert(new);

@@ -275,6 +275,7 @@ fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
         started_at: time(backup.started_at),
         completed_at: time(backup.completed_at),
         bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX),
+        base: None,
         verified: checks.verified.get(&backup.name).copied().map(time),
     }
 }

@@ -79,7 +79,7 @@ pub fn storage(spec: &ShardedDatabaseSpec) -> StorageSpec {
     sizes.sort_by_key(Bytes::bytes);
     let [_, default, _] = sizes;
     let storage_class_name = own.storage_class_name.or_else(|| spec.storage.storage_class_name.clone());
-    StorageSpec { size: own.size.unwrap_or(default), storage_class_name }
+    StorageSpec { size: own.size.unwrap_or(default), max_size: None, storage_class_name }
 }
 
 /// Without a size in the spec, routers that have volumes keep theirs.

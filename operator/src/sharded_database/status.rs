@@ -126,6 +126,13 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
                     lag_bytes: report
                         .zip(primary)
                         .map(|(report, primary)| lag(report.received, primary.received)),
+                    replay_lag_bytes: report.zip(primary).map(|(report, primary)| {
+                        if report.ordinal == primary.ordinal {
+                            0
+                        } else {
+                            lag(report.replayed, primary.received)
+                        }
+                    }),
                     host: seen.members.pods.get(ordinal).and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
                     last_failure: last_failure(*ordinal),
                 }
@@ -266,6 +273,7 @@ fn limit_updates(
         status.positions_at = None;
         for instance in status.shards.iter_mut().flat_map(|shard| &mut shard.instances) {
             (instance.received_lsn, instance.replayed_lsn, instance.lag_bytes) = (None, None, None);
+            instance.replay_lag_bytes = None;
         }
         status
     };

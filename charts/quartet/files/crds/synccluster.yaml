@@ -112,6 +112,19 @@ spec:
                     x-kubernetes-validations:
                     - message: 'Unsupported value: must be one of none, zstd'
                       rule: self.lowerAscii() in ['none', 'zstd']
+                  fullEvery:
+                    description: |-
+                      ShardedDatabase: time between full backups, such as `7d`. The backups between them are differential.
+                      Default: every backup is full.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
+                      rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
+                    - message: 'M is ambiguous: write 30d for a month, or m for minutes'
+                      rule: '!self.matches(''M($|[^sS])'')'
                   keep:
                     default: 7
                     description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
@@ -678,6 +691,12 @@ spec:
                     maxLength: 128
                     minLength: 1
                     type: string
+                  follow:
+                    description: |-
+                      ShardedDatabase: `true` creates a standby, which replays the source's archive and serves no clients.
+                      A change to `false` promotes it, and cannot be undone. Not with `time`.
+                    nullable: true
+                    type: boolean
                   s3:
                     description: A place in an S3 bucket.
                     properties:
@@ -1421,6 +1440,17 @@ spec:
                   size: 1Gi
                 description: The volume of each member.
                 properties:
+                  maxSize:
+                    description: |-
+                      If set, volumes that are 80 % full grow by a quarter, up to this size. The StorageClass must allow expansion.
+                      Not for a SyncCluster.
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                   size:
                     default: 1Gi
                     description: |-
@@ -1444,6 +1474,8 @@ spec:
                 x-kubernetes-validations:
                 - message: storage.size must be at least 64Mi
                   rule: quantity(self.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('64Mi')) >= 0
+                - message: storage.maxSize must be at least storage.size
+                  rule: '!has(self.maxSize) || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
                   enabled: false
@@ -1502,6 +1534,12 @@ spec:
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
             - message: restore can be set only when the resource is created; create a new resource
               rule: '!has(self.restore) || has(oldSelf.restore)'
+            - message: backup.fullEvery is supported only by a ShardedDatabase
+              rule: '!has(self.backup) || !has(self.backup.fullEvery)'
+            - message: restore.follow is supported only by a ShardedDatabase
+              rule: '!has(self.restore) || !has(self.restore.follow)'
+            - message: storage.maxSize is not supported by a SyncCluster; increase storage.size
+              rule: '!has(self.storage.maxSize)'
           status:
             default:
               conditions:
@@ -1547,6 +1585,10 @@ spec:
                 description: The backups that can be restored, newest first. Of more than 1,000, the newest ones and the oldest.
                 items:
                   properties:
+                    base:
+                      description: 'ShardedDatabase: the full backup that this differential backup needs. Absent for a full backup.'
+                      nullable: true
+                      type: string
                     bytes:
                       description: What this backup added to the bucket.
                       format: int64
@@ -1952,6 +1994,19 @@ spec:
                     description: 'GaleraCluster and ShardedDatabase: the restore point that was chosen.'
                     nullable: true
                     type: string
+                  promotedAt:
+                    description: When the promotion of the standby began.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  replayedUntil:
+                    description: 'Of a standby: the time in the source''s history that a promotion would reach, or has reached.'
+                    format: date-time
+                    nullable: true
+                    type: string
+                  standby:
+                    description: True if the resource was created as a standby.
+                    type: boolean
                   startedAt:
                     description: When the restore began.
                     format: date-time
