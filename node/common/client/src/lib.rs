@@ -23,6 +23,7 @@ mod placement;
 pub mod preview;
 pub mod queue;
 pub mod recovery;
+pub mod replay;
 mod request;
 pub mod rights;
 pub mod security;
