@@ -5,6 +5,8 @@
 ARG BASE=debian:12-slim
 FROM ${BASE}
 ARG VERSION=15
+# More Debian packages, from release/extensions.
+ARG PACKAGES=
 # Prevents Debian's scripts from creating a database cluster. The JIT compiler is half of the image, and PostgreSQL works without
 # it. `trusted` lets the owner of a database create the extension, as migrations expect.
 RUN groupadd -r -g 999 postgres && useradd -r -u 999 -g 999 -M -d /nonexistent -s /usr/sbin/nologin postgres \
@@ -18,7 +20,7 @@ RUN groupadd -r -g 999 postgres && useradd -r -u 999 -g 999 -M -d /nonexistent -
            "$(. /etc/os-release && echo "$VERSION_CODENAME")-pgdg main" > /etc/apt/sources.list.d/pgdg.list \
       && apt-get update; \
     fi \
- && apt-get install -y --no-install-recommends "postgresql-$VERSION" pgbackrest ca-certificates \
+ && apt-get install -y --no-install-recommends "postgresql-$VERSION" pgbackrest ca-certificates $PACKAGES \
  && if [ "$VERSION" != 15 ]; then \
       apt-get install -y --no-install-recommends "postgresql-$VERSION-pgvector" \
       && echo 'trusted = true' >> "/usr/share/postgresql/$VERSION/extension/vector.control"; \

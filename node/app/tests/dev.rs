@@ -28,7 +28,11 @@ async fn a_wrong_spec_is_named_and_can_be_corrected_but_fixed_fields_stay() {
             "cannot start: could not access file \"absent\"",
         ),
         ("shards: 1, databases: [{name: app, locale: deutsch}]", "locale \"deutsch\" is unknown"),
-        ("shards: 1, databases: [{name: app, locale: de}]", "Ready."),
+        ("shards: 1, databases: [{name: app, locale: de, extensions: [pg_trgm]}]", "Ready."),
+        (
+            "shards: 1, databases: [{name: app, locale: de, extensions: [pg_trgm, absent]}]",
+            "extension absent of database app: this PostgreSQL does not have it",
+        ),
         (
             "shards: 1, databases: [{name: app, locale: fr}]",
             "spec.databases[app].locale cannot be changed from de to fr",

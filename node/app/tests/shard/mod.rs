@@ -17,6 +17,7 @@ mod overload;
 #[cfg(feature = "long")]
 mod parameters;
 mod pauses;
+mod postgis;
 mod rebuild;
 mod rewinds;
 mod rights;

@@ -23,6 +23,10 @@ pub(crate) enum SqlError {
     Postgres(#[from] tokio_postgres::Error),
     #[error("locale {0:?} is unknown; use a language with an optional region, such as de or en-US, or C")]
     Locale(String),
+    #[error(
+        "this PostgreSQL does not have it; check its name, or add its package as in docs/sharded-database/extensions.md"
+    )]
+    UnknownExtension,
     #[error("an open transaction has altered {0}; the first user of an access level is added when it ends")]
     OpenDdl(String),
     #[error("{0}")]

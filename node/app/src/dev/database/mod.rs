@@ -90,6 +90,7 @@ impl Database {
             max_connections: CONNECTIONS_MAX,
             primary_within: PRIMARY_WITHIN,
         };
+        let password = access.token.clone();
         let inputs = watch::Sender::new(record.inputs(&spec, &wanted, access));
         let requests = watch::channel(record.requests(&spec, &wanted)).1;
         let mover = quartet_router::Mover::start_with(options, inputs.subscribe(), requests, true)?;
@@ -121,7 +122,7 @@ impl Database {
         let ready = async move {
             // Otherwise the shards have ended, and report why.
             let Ok(instances) = settled.await else { return std::future::pending().await };
-            ready::wait(mover.view(), spec, instances, address).await
+            ready::wait(mover.view(), spec, instances, address, &password).await
         };
         started
             .ready

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
-use quartet_client::database::{InstanceReport, InstanceState};
+use quartet_client::database::{Database, INTERNAL_USER, InstanceReport, InstanceState};
 use quartet_postgres::Options;
 use quartet_topology::view::View;
 use tokio::sync::watch;
@@ -22,18 +22,20 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const ERROR_LASTS: Duration = Duration::from_secs(5);
 
 /// Returns the text for the user when every shard has a primary with all databases, and its replicas.
+/// `password`: that of the internal superuser.
 pub(super) async fn wait(
     mut view: watch::Receiver<View>,
     spec: Spec,
     instances: Vec<Options>,
     address: SocketAddr,
+    password: &str,
 ) -> anyhow::Result<String> {
     let per_shard = usize::from(spec.instances());
     let complete = |view: &View| {
         view.is_complete() && view.shards.iter().all(|shard| shard.replicas.len() + 1 >= per_shard)
     };
     let all = async {
-        try_join_all(instances.chunks(per_shard).map(|shard| has_databases(shard, &spec))).await?;
+        try_join_all(instances.chunks(per_shard).map(|shard| has_databases(shard, &spec, password))).await?;
         view.wait_for(complete).await.context("the router stopped").map(drop)
     };
     tokio::select! {
@@ -100,13 +102,13 @@ async fn report(http: &reqwest::Client, instance: &Options) -> reqwest::Result<I
     http.get(format!("http://{}/status", instance.http)).timeout(PROGRESS_INTERVAL).send().await?.json().await
 }
 
-async fn has_databases(shard: &[Options], spec: &Spec) -> anyhow::Result<()> {
+async fn has_databases(shard: &[Options], spec: &Spec, password: &str) -> anyhow::Result<()> {
     let (http, mut errors) = (console::http(), std::collections::HashMap::new());
     loop {
         for instance in shard {
             let Ok(report) = report(&http, instance).await else { continue };
             let error = match report.state {
-                InstanceState::Primary if are_initialised(&spec.logins(&instance.address)).await => {
+                InstanceState::Primary if is_set_up(instance, spec, password).await => {
                     return Ok(());
                 }
                 InstanceState::Primary => report.schema_error.filter(|it| it != quartet_postgres::REBUILDING),
@@ -130,8 +132,33 @@ fn start_error(instance: &Options) -> Option<String> {
     Some(format!("PostgreSQL cannot start: {}", lines.next()?.split_once("FATAL:")?.1.trim()))
 }
 
-async fn are_initialised(logins: &[Login]) -> bool {
+async fn is_set_up(primary: &Options, spec: &Spec, password: &str) -> bool {
+    for database in spec.databases.iter().filter(|database| !database.extensions.is_empty()) {
+        if !has_extensions(primary, database, password).await {
+            return false;
+        }
+    }
+
+    let logins = spec.logins(&primary.address);
     futures::future::join_all(logins.iter().map(is_initialised)).await.into_iter().all(|done| done)
+}
+
+/// Asks as the superuser, because a database need not have a user.
+async fn has_extensions(primary: &Options, database: &Database, password: &str) -> bool {
+    let mut config = tokio_postgres::Config::new();
+    config.host(primary.listen.ip().to_string()).port(primary.listen.port()).dbname(&database.name);
+    config
+        .user(INTERNAL_USER)
+        .password(password)
+        .options("-c search_path=pg_catalog,pg_temp -c local_preload_libraries=");
+    let Ok((client, connection)) = config.connect(tokio_postgres::NoTls).await else { return false };
+
+    let connection = tokio::spawn(connection);
+    let has_all = "SELECT WHERE $1::text[] <@ \
+        ARRAY(SELECT name::text FROM pg_available_extensions WHERE installed_version IS NOT NULL)";
+    let found = client.query_one(has_all, &[&database.extensions]).await;
+    connection.abort();
+    found.is_ok()
 }
 
 /// True if the user can log in and the database's initSql has run.

@@ -43,7 +43,7 @@ pub(in crate::dev) struct Spec {
     replicas_per_shard: u16,
     replication: Replication,
     failover: Option<Failover>,
-    databases: Vec<database::Database>,
+    pub(super) databases: Vec<database::Database>,
     sharding: Vec<Table>,
     reference_tables: Vec<String>,
     reads: ReadsSpec,

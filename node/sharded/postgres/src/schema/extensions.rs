@@ -30,7 +30,11 @@ const GIVE_TO_OWNER: &str = "UPDATE pg_extension SET extowner = (SELECT oid FROM
 
 pub(super) async fn ensure(local: &Local, database: &str, name: &str, owner: &str) -> Result<(), SqlError> {
     let session = local.connect(database).await?;
-    if session.query_opt("SELECT FROM pg_extension WHERE extname = $1", &[&name]).await?.is_none() {
+    // After a restore or with another image, the database can have an extension whose files are missing.
+    let find = "SELECT installed_version IS NULL FROM pg_available_extensions WHERE name = $1";
+    let available = session.query_opt(find, &[&name]).await?.ok_or(SqlError::UnknownExtension)?;
+    let is_new: bool = available.try_get(0)?;
+    if is_new {
         session.execute("SELECT set_config('quartet.extension', $1, false)", &[&name]).await?;
         session.batch_execute(&format!("DO {}", escape_literal(include_str!("extensions.sql")))).await?;
     }
