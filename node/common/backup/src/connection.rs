@@ -4,6 +4,7 @@
 //! missing object and any XML for an empty listing.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ pub(crate) struct Connection {
     followed: Option<Followed>,
     environment: Arc<Environment>,
     access: Arc<Mutex<Access>>,
+    waits_out_outages: Arc<AtomicBool>,
     pub(crate) answers: tokio::sync::watch::Sender<u32>,
 }
 
@@ -92,7 +94,13 @@ impl Connection {
         environment: Arc<Environment>,
     ) -> Result<Self, Error> {
         let access = Arc::new(Mutex::new(Access::new(s3.clone(), style, &environment)?));
-        Ok(Self { followed, environment, access, answers: tokio::sync::watch::Sender::new(0) })
+        let answers = tokio::sync::watch::Sender::new(0);
+        Ok(Self { followed, environment, access, waits_out_outages: Arc::default(), answers })
+    }
+
+    /// See [`crate::Folder::wait_out_outages`].
+    pub(crate) fn wait_out_outages(&self) {
+        self.waits_out_outages.store(true, Ordering::Relaxed);
     }
 
     /// See [`crate::Folder::send`].
@@ -124,7 +132,11 @@ impl Connection {
             };
             attempts += 1;
             let settings = self.settings();
-            let retry_time = if settings.is_some() { RETRY_TIME } else { SHORT_RETRY_TIME };
+            let retry_time = match settings {
+                Some(_) if self.waits_out_outages.load(Ordering::Relaxed) => Duration::MAX,
+                Some(_) => RETRY_TIME,
+                None => SHORT_RETRY_TIME,
+            };
             let is_replaced = settings.is_some_and(|settings| !access.has(&settings));
             if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > retry_time) {
                 return Err(Error::new(why));

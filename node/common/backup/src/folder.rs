@@ -102,6 +102,14 @@ impl Folder {
         Self { pace: Some(Arc::new(Mutex::new(Instant::now()))), ..self.clone() }
     }
 
+    /// From now on, requests are repeated for as long as the member's settings name this bucket, unless it refuses them.
+    /// This holds for all folders that come from the same call of `open`.
+    pub fn wait_out_outages(&self) {
+        if let Some(connection) = &self.connection {
+            connection.wait_out_outages();
+        }
+    }
+
     /// What the result and its clones send and receive is the progress of `task`.
     #[must_use]
     pub fn counting(&self, task: &RunningTask) -> Self {
