@@ -138,6 +138,11 @@ impl FaultyBucket {
         until("a transfer is held", async || (*self.left.borrow() == 0).then_some(())).await;
     }
 
+    /// The number of transfers that wait for [`Self::release`].
+    pub(crate) fn held(&self) -> usize {
+        self.left.receiver_count()
+    }
+
     pub(crate) fn release(&self) {
         self.hold_after(u64::MAX);
     }

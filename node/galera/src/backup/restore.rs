@@ -23,6 +23,8 @@ use crate::volume::{Restored, Volume, VolumeError};
 
 /// Room for the redo log of the default size, and temporary tables. The backup contains neither.
 const SERVER_FILES_BYTES: u64 = 128 << 20;
+/// The default of `mariadb-backup --use-memory`.
+const PREPARE_BYTES_MIN: u64 = 100 << 20;
 /// The files that describe the backup. A state transfer would mistake them for its own.
 const DESCRIPTIONS: [&str; 4] = ["xtrabackup_", "mariadb_backup_", "donor_galera_info", "backup-my.cnf"];
 
@@ -34,6 +36,8 @@ pub(crate) async fn restore(
     settings: &Settings,
 ) -> Position {
     let attempt = |backup: Reader, chosen: Chosen| async move {
+        // Another attempt would start from nothing.
+        backup.cluster().wait_out_outages();
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
         let Details { version, position, point, sequences, uncompressed_bytes, .. } =
             details(backup.manifest(), version, options)?;
@@ -48,13 +52,13 @@ pub(crate) async fn restore(
         let stored_bytes = backup.manifest().part_bytes(PART) + backup.manifest().part_bytes(COMPRESSED_PART);
         let mut task = journal.begin(LongTask::Restore, Some(stored_bytes));
         download(children, &backup.counting(&task), uncompressed_bytes.is_some(), volume.data()).await?;
-        prepare(children, volume.data()).await?;
+        prepare(children, volume.data(), options.buffer_pool_bytes).await?;
         if let Some(until) = chosen.point {
             let unknown = || Error::new(format!("{until} is no restore point of this backup"));
             let (first, until) = point.zip(until.parse().ok()).ok_or_else(unknown)?;
             task = journal.begin(LongTask::Replay, None);
-            let store = Store::new(&backup.cluster().counting(&task), &version);
-            Replay { volume, children, run: &options.run_dir }
+            let store = Store::new(backup.cluster(), &version);
+            Replay { volume, children, run: &options.run_dir, task: &task }
                 .run(&backup, &store, first, until, &mut reserved)
                 .await?;
         }
@@ -118,10 +122,11 @@ async fn download(
     }
 }
 
-/// Applies the redo log that was written during the backup.
-async fn prepare(children: &Children, data: &Path) -> Result<(), Error> {
+/// Applies the redo log that was written during the backup. No server runs yet, so the memory of its buffer pool is free.
+async fn prepare(children: &Children, data: &Path, buffer_pool_bytes: u64) -> Result<(), Error> {
     let mut command = Command::new(PROGRAM);
     command.args(["--no-defaults", "--prepare"]).arg(format!("--target-dir={}", data.display()));
+    command.arg(format!("--use-memory={}", buffer_pool_bytes.max(PREPARE_BYTES_MIN)));
     Program::spawn(children, command.stdin(Stdio::null()).stdout(Stdio::null()))?.wait().await.map(drop)
 }
 

@@ -36,7 +36,7 @@ use crate::volume::Volume;
 use chain::Chain;
 use logs::Span;
 use scan::{Piece, Scanner};
-use store::Listing;
+use store::{Listing, Window};
 
 /// The part of a backup with the transactions up to its point.
 const PART: &str = "binlog";
@@ -238,8 +238,11 @@ impl Archiver {
             let cluster =
                 self.members.options.backups.open(&target.s3).map(|prefix| prefix.child(&target.cluster));
             let mut chain = Chain::new(self.interval);
+            let mut window = Window::WIDEST;
             while self.members.options.backups.target().as_ref() == Some(&target) {
-                if let Err(error) = async { self.send_due(&cluster.clone()?, &mut chain).await }.await {
+                if let Err(error) =
+                    async { self.send_due(&cluster.clone()?, &mut chain, &mut window).await }.await
+                {
                     self.record_error(&error);
                     sleep(self.interval).await;
                 }
@@ -248,7 +251,7 @@ impl Archiver {
         }
     }
 
-    async fn send_due(&self, cluster: &Folder, chain: &mut Chain) -> Result<(), Error> {
+    async fn send_due(&self, cluster: &Folder, chain: &mut Chain, window: &mut Window) -> Result<(), Error> {
         let is_writer = self.state().report.is_some();
         let due = self.due(is_writer);
         // The writer sends a single new piece without a listing: no other member has sent it yet.
@@ -275,7 +278,7 @@ impl Archiver {
                 let (to, from) = duplex(CHUNK_BYTES);
                 tokio::try_join!(
                     self.copy(span, &piece, to),
-                    store.put(piece.from, piece.to, reserved.clone(), from)
+                    store.put(piece.from, piece.to, reserved.clone(), from, window)
                 )?;
             }
             let mut state = self.state();

@@ -11,17 +11,17 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use jiff::Timestamp;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
-use quartet_backup::{Error, Reader};
+use quartet_backup::{Error, Reader, RunningTask};
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::point::Point;
-use super::store::{Store, whole_second};
+use super::store::{Download, Store, whole_second};
 use super::{PART, logs};
 use crate::backup::failed;
 use crate::backup::program::Program;
@@ -36,9 +36,9 @@ use crate::volume::Volume;
 const PREFIX: &str = "quartet-relay.";
 const LOG: &str = "quartet-relay.000001";
 const INDEX: &str = "quartet-relay.index";
-const PIECES_AT_ONCE: usize = 8;
-/// The server is started for each batch. A batch ends with the piece that exceeds this, or an eighth of the free space.
-const BATCH_BYTES: u64 = 256 << 20;
+/// The server is started for each batch. A batch ends with the piece that exceeds an eighth of the free space, or this:
+/// positions in binary logs have 32 bits.
+const BATCH_BYTES_MAX: u64 = 2 << 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The server must apply everything or fail, and write nothing else. Commits are not synced: a
 /// crash repeats the restore.
@@ -64,6 +64,21 @@ pub(crate) struct Replay<'a> {
     pub(crate) volume: &'a Volume,
     pub(crate) children: &'a Children,
     pub(crate) run: &'a Path,
+    pub(crate) task: &'a RunningTask,
+}
+
+/// Reports the progress of one batch. Its download and its replay can both take long, so each counts for half of its bytes.
+#[derive(Clone, Copy)]
+struct Progress<'a> {
+    task: &'a RunningTask,
+    earlier_bytes: u64,
+    downloaded_bytes: u64,
+}
+
+impl Progress<'_> {
+    fn report(self, applied_bytes: u64) {
+        self.task.set_bytes(self.earlier_bytes + self.downloaded_bytes.midpoint(applied_bytes));
+    }
 }
 
 impl Replay<'_> {
@@ -83,31 +98,31 @@ impl Replay<'_> {
                 whole_second(*last)
             )));
         }
-        let links: Vec<_> = points.iter().copied().zip(points.iter().copied().skip(1)).collect();
-        // Downloads run as tasks, so that they continue while a batch is applied.
-        let download = |(from, to)| tokio::spawn(store.clone().get(from, to));
-        let mut pieces = stream::iter(links).map(download).buffered(PIECES_AT_ONCE);
+
+        let mut downloads = store.read(&points);
+        let mut progress = Progress { task: self.task, earlier_bytes: 0, downloaded_bytes: 0 };
         let (mut log, mut reached) = (self.new_log().await.map_err(write_error)?, first);
         backup.part(PART, &mut log).await?;
-        while let Some(piece) = pieces.next().await {
-            let (free, _) = self.volume.room().map_err(write_error)?;
-            if log.metadata().await.map_err(write_error)?.len() > BATCH_BYTES.min(free / 8) {
-                self.apply(log, reached).await?;
-                log = self.new_log().await.map_err(write_error)?;
-            }
+        while let Some(download) = downloads.next().await {
             let read_error =
                 |error| Error::new(format!("cannot restore times after {:.0}: {error}", reached.at));
-            let piece = piece.map_err(|error| failed(&error))?.map_err(read_error)?;
-            for sum in &piece.chunks {
-                log.write_all(&store.chunk(piece.from, sum).await.map_err(read_error)?)
-                    .await
-                    .map_err(write_error)?;
-            }
-            log.write_all(&piece.end).await.map_err(write_error)?;
+            let download = download.map_err(read_error)?;
+            log.write_all(download.events()).await.map_err(write_error)?;
+            progress.downloaded_bytes = log.metadata().await.map_err(write_error)?.len();
+            progress.report(0);
+
+            let Download::End(piece) = download else { continue };
             reached = piece.to;
             reserved.add(piece.sequences);
+
+            let (free, _) = self.volume.room().map_err(write_error)?;
+            if reached.at != until && progress.downloaded_bytes > BATCH_BYTES_MAX.min(free / 8) {
+                self.apply(log, reached, progress).await?;
+                progress.earlier_bytes += progress.downloaded_bytes;
+                log = self.new_log().await.map_err(write_error)?;
+            }
         }
-        self.apply(log, reached).await
+        self.apply(log, reached, progress).await
     }
 
     async fn new_log(&self) -> std::io::Result<File> {
@@ -117,7 +132,7 @@ impl Replay<'_> {
         Ok(log)
     }
 
-    async fn apply(&self, mut log: File, end: Point) -> Result<(), Error> {
+    async fn apply(&self, mut log: File, end: Point, progress: Progress<'_>) -> Result<(), Error> {
         log.flush().await.map_err(write_error)?;
         tracing::info!(until = %end.at, "replaying transactions");
         let path = self.volume.data().join(LOG);
@@ -137,7 +152,7 @@ impl Replay<'_> {
                     Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             };
-            let fault = apply_relay_log(&mut connection, &views, end)
+            let fault = apply_relay_log(&mut connection, &views, end, progress)
                 .await
                 .unwrap_or_else(|error| Some(error.to_string()));
             fault.map_or(Ok(()), |why| {
@@ -154,6 +169,7 @@ async fn apply_relay_log(
     connection: &mut Conn,
     views: &[Range<u64>],
     end: Point,
+    progress: Progress<'_>,
 ) -> mysql_async::Result<Option<String>> {
     // The host is required. The thread that would connect to it is never started.
     let source = format!(
@@ -162,11 +178,11 @@ async fn apply_relay_log(
     connection.query_drop(source).await?;
 
     for view in views {
-        if let Some(fault) = apply_view(connection, view).await? {
+        if let Some(fault) = apply_view(connection, view, progress).await? {
             return Ok(Some(fault));
         }
     }
-    if let Some(fault) = apply_until(connection, None).await? {
+    if let Some(fault) = apply_until(connection, None, progress).await? {
         return Ok(Some(fault));
     }
 
@@ -186,21 +202,29 @@ async fn apply_relay_log(
 }
 
 /// Returns why the server has not reached the end of this statement. Each start of the thread loads the functions anew.
-async fn apply_view(connection: &mut Conn, view: &Range<u64>) -> mysql_async::Result<Option<String>> {
-    if let Some(fault) = apply_until(connection, Some(view.start)).await? {
+async fn apply_view(
+    connection: &mut Conn,
+    view: &Range<u64>,
+    progress: Progress<'_>,
+) -> mysql_async::Result<Option<String>> {
+    if let Some(fault) = apply_until(connection, Some(view.start), progress).await? {
         return Ok(Some(fault));
     }
 
     connection.query_drop("SET NAMES utf8mb4, sql_select_limit = 18446744073709551615").await?;
     let functions: Vec<Function> = connection.query(FUNCTIONS).await?;
     connection.query_drop(EMPTY_FUNCTIONS).await?;
-    let fault = apply_until(connection, Some(view.end)).await?;
+    let fault = apply_until(connection, Some(view.end), progress).await?;
     connection.exec_batch(RESTORE_FUNCTION, functions).await?;
     Ok(fault)
 }
 
 /// Returns why the server has not reached this offset, or the end of the log.
-async fn apply_until(connection: &mut Conn, offset: Option<u64>) -> mysql_async::Result<Option<String>> {
+async fn apply_until(
+    connection: &mut Conn,
+    offset: Option<u64>,
+    progress: Progress<'_>,
+) -> mysql_async::Result<Option<String>> {
     let until = offset.map(|offset| format!("UNTIL RELAY_LOG_FILE = '{LOG}', RELAY_LOG_POS = {offset}"));
     connection.query_drop(format!("START SLAVE SQL_THREAD {}", until.unwrap_or_default())).await?;
     loop {
@@ -209,6 +233,12 @@ async fn apply_until(connection: &mut Conn, offset: Option<u64>) -> mysql_async:
             let bytes: Option<Vec<u8>> = status.as_ref().and_then(|row| row.get_opt(column)?.ok());
             String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
         };
+        if text("Relay_Log_File").ends_with(LOG)
+            && let Ok(applied_bytes) = text("Relay_Log_Pos").parse()
+        {
+            progress.report(applied_bytes);
+        }
+
         if text("Slave_SQL_Running") != "Yes" {
             let has_arrived = offset.is_some() && text("Last_SQL_Error").is_empty();
             // The statement may contain a password.

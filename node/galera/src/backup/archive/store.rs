@@ -1,7 +1,7 @@
 //! The pieces in the bucket. Times are microseconds since 1970.
 //!
 //! ```text
-//! binlog/SERIES/HOUR/FROM-TO       a checksum, a line of JSON, and the end of the piece; written last
+//! binlog/SERIES/HOUR/FROM-TO       a checksum, a line of JSON, and what is not in chunks; written last
 //! binlog/SERIES/HOUR/FROM.SHA256   a chunk of a large piece
 //! ```
 //!
@@ -11,18 +11,26 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::TryStreamExt;
+use futures::future::{self, BoxFuture, FutureExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
 use quartet_backup::{Error, Folder};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::point::Point;
+use crate::backup::failed;
 use crate::unreplicated::sequences::Reservation;
 
 const FOLDER: &str = "binlog";
 const CHUNK_BYTES: u64 = if cfg!(test) { 100 } else { 4 << 20 };
+/// Each request holds up to [`CHUNK_BYTES`] of memory.
+const REQUESTS_AT_ONCE: usize = 8;
+/// Well below the time after which other members take a piece over.
+const SLOW_UPLOAD: Duration = Duration::from_secs(4);
 const CHECKSUM_CHARS: usize = 64;
 /// A time is refused if the last point before it is older.
 const AGE_MAX: SignedDuration = SignedDuration::from_mins(2);
@@ -43,6 +51,33 @@ pub(super) struct Stored {
     /// The bytes after the last chunk.
     #[serde(skip)]
     pub(super) end: Vec<u8>,
+}
+
+/// A part of a piece that was read from the bucket.
+pub(super) enum Download {
+    Chunk(Vec<u8>),
+    End(Stored),
+}
+
+impl Download {
+    pub(super) fn events(&self) -> &[u8] {
+        match self {
+            Self::Chunk(events) | Self::End(Stored { end: events, .. }) => events,
+        }
+    }
+}
+
+/// How many chunks are sent at once. On a narrow link, many would all arrive late: the other members would see no
+/// progress, and send them too.
+pub(super) struct Window(pub(super) usize);
+
+impl Window {
+    pub(super) const WIDEST: Self = Self(REQUESTS_AT_ONCE);
+
+    pub(super) fn record_upload(&mut self, took: Duration) {
+        let wanted = if took < SLOW_UPLOAD { self.0 + 1 } else { self.0 / 2 };
+        self.0 = wanted.clamp(1, REQUESTS_AT_ONCE);
+    }
 }
 
 /// The pieces that begin in one hour.
@@ -156,22 +191,32 @@ impl Store {
         to: Point,
         sequences: Vec<Reservation>,
         mut events: impl AsyncRead + Unpin,
+        window: &mut Window,
     ) -> Result<(), Error> {
         let mut stored = Stored { from, to, chunks: Vec::new(), sequences, end: Vec::new() };
-        loop {
-            let read = (&mut events).take(CHUNK_BYTES).read_to_end(&mut stored.end).await;
-            if (read.map_err(|error| Error::caused("cannot read the binary log", &error))? as u64)
-                < CHUNK_BYTES
-            {
-                break;
+        let mut uploads = JoinSet::new();
+        let mut has_ended = false;
+        while !has_ended || !uploads.is_empty() {
+            if has_ended || uploads.len() >= window.0 {
+                let Some(uploaded) = uploads.join_next().await else { break };
+                let took: Result<Duration, Error> = uploaded.map_err(|error| failed(&error))?;
+                window.record_upload(took?);
+                continue;
             }
-            let sum = checksum(&stored.end);
-            let written = self.0.put(&format!("{}.{sum}", key(from)), std::mem::take(&mut stored.end)).await;
-            if let Err(error) = written {
-                self.chunk(from, &sum).await.map_err(|_| error)?;
+
+            let mut chunk = Vec::new();
+            let read = (&mut events).take(CHUNK_BYTES).read_to_end(&mut chunk).await;
+            let bytes = read.map_err(|error| Error::caused("cannot read the binary log", &error))?;
+            has_ended = (bytes as u64) < CHUNK_BYTES;
+            if bytes == 0 || (has_ended && stored.chunks.is_empty()) {
+                stored.end = chunk;
+            } else {
+                let sum = checksum(&chunk);
+                stored.chunks.push(sum.clone());
+                uploads.spawn(self.clone().put_chunk(from, sum, chunk));
             }
-            stored.chunks.push(sum);
         }
+
         let content = [format!("{}\n", serde_json::json!(stored)).into_bytes(), stored.end].concat();
         let written =
             self.0.put(&name(from, to.at), [checksum(&content).into_bytes(), content].concat()).await;
@@ -179,6 +224,38 @@ impl Store {
             self.clone().get(from, to.at).await.map_err(|_| error)?;
         }
         Ok(())
+    }
+
+    /// Returns how long it took.
+    async fn put_chunk(self, from: Timestamp, sum: String, content: Vec<u8>) -> Result<Duration, Error> {
+        let began = Instant::now();
+        if let Err(error) = self.0.put(&format!("{}.{sum}", key(from)), content).await {
+            self.chunk(from, &sum).await.map_err(|_| error)?;
+        }
+        Ok(began.elapsed())
+    }
+
+    /// The pieces between these points, in order. Requests are tasks, so that they continue while the caller is busy.
+    pub(super) fn read(&self, points: &[Timestamp]) -> BoxStream<'_, Result<Download, Error>> {
+        let links: Vec<_> = points.iter().copied().zip(points.iter().copied().skip(1)).collect();
+        let pieces = stream::iter(links).map(|(from, to)| in_task(self.clone().get(from, to)));
+        let downloads =
+            pieces.buffered(REQUESTS_AT_ONCE).flat_map(|piece| stream::iter(self.downloads(piece)));
+        downloads.buffered(REQUESTS_AT_ONCE).boxed()
+    }
+
+    /// An error waits for its turn, so that the caller knows the last time that can be restored.
+    fn downloads(&self, piece: Result<Stored, Error>) -> Vec<BoxFuture<'static, Result<Download, Error>>> {
+        let mut downloads = Vec::new();
+        if let Ok(Stored { from, chunks, .. }) = &piece {
+            for sum in chunks {
+                let (store, from, sum) = (self.clone(), *from, sum.clone());
+                downloads
+                    .push(in_task(async move { store.chunk(from, &sum).await.map(Download::Chunk) }).boxed());
+            }
+        }
+        downloads.push(future::ready(piece.map(Download::End)).boxed());
+        downloads
     }
 
     pub(super) async fn get(self, from: Timestamp, to: Timestamp) -> Result<Stored, Error> {
@@ -193,7 +270,7 @@ impl Store {
         parse().ok_or_else(|| Error::Damaged(self.0.child(&name(from, to)).to_string()))
     }
 
-    pub(super) async fn chunk(&self, from: Timestamp, sum: &str) -> Result<Vec<u8>, Error> {
+    async fn chunk(&self, from: Timestamp, sum: &str) -> Result<Vec<u8>, Error> {
         let name = format!("{}.{sum}", key(from));
         let content = self.0.get(&name).await?;
         if checksum(&content) == sum {
@@ -211,6 +288,13 @@ pub(super) fn whole_second(at: Timestamp) -> Timestamp {
 
 pub(super) fn hour(at: Timestamp) -> String {
     at.strftime("%Y%m%d-%H").to_string()
+}
+
+/// Starts the request when it is first polled, and ends it when it is dropped.
+async fn in_task<T: Send + 'static>(request: impl Future<Output = T> + Send + 'static) -> T {
+    let (task, result) = request.remote_handle();
+    tokio::spawn(task);
+    result.await
 }
 
 fn key(from: Timestamp) -> String {

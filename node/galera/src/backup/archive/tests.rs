@@ -1,9 +1,11 @@
 use std::fs;
 
+use futures::StreamExt;
 use jiff::Timestamp;
 use quartet_test_support::random;
 use serde_json::json;
 
+use super::store::Download;
 use super::*;
 use crate::binlog::{FORMAT, GTID, MAGIC, POINTS, TABLE_MAP, UPDATE_ROWS, XID};
 
@@ -142,7 +144,7 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     let cluster = Folder::in_memory();
     let store = Store::new(&cluster, "10.11");
     for Piece { from, to, .. } in [piece(3590, 3610), piece(3610, 9000), piece(9010, 9020)] {
-        store.put(from, to, Vec::new(), &[7; 250][..]).await.unwrap();
+        store.put(from, to, Vec::new(), &[7; 250][..], &mut Window(2)).await.unwrap();
     }
     for (time, point) in
         [(3609, Some(3590)), (3610, Some(3610)), (3731, None), (9009, Some(9000)), (9020, None)]
@@ -160,7 +162,7 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     assert!(!is_being_sent(9000, None, 1) && !is_being_sent(9020, Some(9010), 1));
 
     let stored = store.clone().get(at(3590), at(3610)).await.unwrap();
-    assert_eq!((stored.chunks.len(), stored.end.len()), (2, 50));
+    assert_eq!((stored.chunks.len(), stored.end.len()), (3, 0));
     let name = "binlog/10.11/19700101-00/3590000000-3610000000";
     cluster.put(name, [&cluster.get(name).await.unwrap()[..], b"!"].concat()).await.unwrap();
     assert!(matches!(store.clone().get(at(3590), at(3610)).await, Err(Error::Damaged(_))));
@@ -168,6 +170,41 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     Store::prune(&cluster, at(3610)).await.unwrap();
     assert!(matches!(cluster.get(name).await, Err(Error::Missing(_))));
     assert_eq!(store.points(at(3610), Timestamp::MAX).await, Ok(vec![at(3610), at(9000)]));
+}
+
+#[tokio::test]
+async fn pieces_of_any_size_are_read_in_order_up_to_a_missing_one() {
+    let mut random = random();
+    let store = Store::new(&Folder::in_memory(), "10.11");
+    let mut written = Vec::new();
+    for second in 0..30 {
+        let events: Vec<u8> = (0..random.usize(..30) * 50).map(|_| random.u8(..)).collect();
+        let Piece { from, to, .. } = piece(second, second + 1);
+        store.put(from, to, Vec::new(), &events[..], &mut Window(random.usize(1..9))).await.unwrap();
+        written.push(events);
+    }
+
+    let mut downloads = store.read(&(0..40).map(at).collect::<Vec<_>>());
+    for events in written {
+        let mut read = Vec::new();
+        let end = loop {
+            match downloads.next().await.unwrap().unwrap() {
+                Download::Chunk(chunk) => read.extend(chunk),
+                Download::End(stored) => break stored.end,
+            }
+        };
+        assert_eq!([read, end].concat(), events);
+    }
+    assert!(matches!(downloads.next().await, Some(Err(Error::Missing(_)))));
+}
+
+#[test]
+fn fewer_chunks_are_sent_at_once_while_they_are_slow() {
+    let mut window = Window::WIDEST;
+    for (seconds, chunks) in [(30, 1), (1, Window::WIDEST.0)] {
+        (0..10).for_each(|_| window.record_upload(Duration::from_secs(seconds)));
+        assert_eq!(window.0, chunks);
+    }
 }
 
 #[tokio::test(start_paused = true)]
