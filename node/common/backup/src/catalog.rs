@@ -1,6 +1,7 @@
 //! The bucket is the only list of backups.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use quartet_client::backup::{LATEST, parse_name};
@@ -8,6 +9,9 @@ use quartet_client::backup::{LATEST, parse_name};
 use crate::inventory::{self, Entry, State};
 use crate::parts::STARTED;
 use crate::{Error, Folder, Manifest, Reader, Restore};
+
+/// Scheduled backups start a little late, and not equally so. That must not put off a full one to the next time.
+const START_DELAY_MAX: Duration = Duration::from_mins(5);
 
 /// The backups in a cluster's folder that are complete and not marked as damaged, newest first.
 pub async fn list(cluster: &Folder) -> Result<Vec<Reader>, Error> {
@@ -92,6 +96,31 @@ fn fitting(backup: Reader, wanted: &Restore) -> Result<Reader, Error> {
         )));
     }
     Ok(backup)
+}
+
+/// The full backup that a backup which starts `now` may build on. None if it must be full: one is due, or the last backup
+/// or its base is damaged.
+///
+/// The base may still wait for its verification, which can take longer than the schedule's interval.
+pub async fn next_base(
+    cluster: &Folder,
+    full_every: Duration,
+    now: Timestamp,
+) -> Result<Option<Reader>, Error> {
+    let mut last = State::Incomplete;
+    for name in names(cluster).await? {
+        last = inventory::state(cluster, &name).await?;
+        if !matches!(last, State::Incomplete) {
+            break;
+        }
+    }
+    let State::Good(last) = last else { return Ok(None) };
+    let name = last.manifest().base().unwrap_or(&last.manifest().summary.name);
+    let State::Good(base) = inventory::state(cluster, name).await? else { return Ok(None) };
+
+    let age = now.duration_since(base.manifest().summary.started_at).unsigned_abs();
+    let is_due = age + START_DELAY_MAX.min(full_every / 100) >= full_every;
+    Ok((!is_due).then_some(base))
 }
 
 /// Retention without a [`crate::Source`]. Keeps the newest `keep` backups whose parts can be read back, the newest `keep`

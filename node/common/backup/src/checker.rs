@@ -157,11 +157,12 @@ impl Checker {
             return Ok(());
         }
         let checked = self.source.check(&self.cluster, &good).await.map(|found| progress.lacking = found);
-        for entry in entries {
+        for entry in &mut *entries {
             if let (Some(why), Some(backup)) = (progress.lacking.get(&entry.name), entry.good()) {
                 entry.state = State::Damaged(why.clone(), Some(backup.clone()));
             }
         }
+        inventory::spread_damage(entries);
         // They are not verified any more, but a restore must know if their own parts are damaged.
         for backup in &good {
             if backup.verified().is_some() || !progress.lacking.contains_key(&backup.manifest().summary.name)
@@ -222,10 +223,12 @@ impl Checker {
             State::Damaged(why, _) => Some((entry.name.clone(), why.clone())),
             _ => None,
         };
+        let base = |entry: &Entry| Some((entry.name.clone(), entry.base()?.to_owned()));
         self.board.send_modify(|board| {
             board.catalog = Some(Catalog { listed_at, backups });
             board.checks.verified = good.iter().filter_map(verified).collect();
             board.checks.damaged = entries.iter().filter_map(damage).take(DAMAGES_REPORTED_MAX).collect();
+            board.checks.set_bases(entries.iter().filter_map(base).collect());
         });
     }
 }

@@ -1,5 +1,7 @@
 //! The state of each backup in a cluster's folder.
 
+use std::collections::BTreeMap;
+
 use futures::TryStreamExt;
 
 use crate::parts::{MANIFEST, VERIFIED};
@@ -27,15 +29,34 @@ pub(crate) async fn take(cluster: &Folder, names: &[String]) -> Result<Vec<Entry
     for name in names {
         let state = state(cluster, name).await?;
         good += usize::from(matches!(state, State::Good(_)));
+        // No backup is cut off from its base.
+        let is_full = matches!(&state, State::Good(backup) if backup.manifest().base().is_none());
         entries.push(Entry { name: name.clone(), state });
-        if good == GOOD_MAX {
+        if good >= GOOD_MAX && is_full {
             break;
         }
     }
+    spread_damage(&mut entries);
     Ok(entries)
 }
 
-async fn state(cluster: &Folder, name: &str) -> Result<State, Error> {
+/// A differential backup counts as damaged while its base is not good. It gets no mark, so a repair of the base suffices.
+pub(crate) fn spread_damage(entries: &mut [Entry]) {
+    let mut older = BTreeMap::<&str, &State>::new();
+    for entry in entries.iter_mut().rev() {
+        let why = entry.base().and_then(|base| match older.get(base) {
+            Some(State::Good(_)) => None,
+            Some(State::Damaged(why, _)) => Some(format!("it needs {base}: {why}")),
+            Some(State::Incomplete) | None => Some(format!("it needs {base}, which is missing")),
+        });
+        if let Some((why, backup)) = why.zip(entry.good().cloned()) {
+            entry.state = State::Damaged(why, Some(backup));
+        }
+        older.insert(&entry.name, &entry.state);
+    }
+}
+
+pub(crate) async fn state(cluster: &Folder, name: &str) -> Result<State, Error> {
     let complete = |backup: Reader| match backup.damage() {
         Some(why) => State::Damaged(why.to_owned(), Some(backup)),
         None => State::Good(backup),
@@ -59,6 +80,10 @@ async fn state(cluster: &Folder, name: &str) -> Result<State, Error> {
 impl Entry {
     pub(crate) fn good(&self) -> Option<&Reader> {
         self.backup().filter(|_| matches!(self.state, State::Good(_)))
+    }
+
+    pub(crate) fn base(&self) -> Option<&str> {
+        self.backup()?.manifest().base()
     }
 
     pub(crate) fn backup(&self) -> Option<&Reader> {

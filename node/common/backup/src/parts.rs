@@ -40,6 +40,8 @@ pub struct Manifest {
     /// What the kind's [`crate::Source::back_up`] returned.
     pub details: Value,
     parts: Parts,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    base: Option<String>,
 }
 
 /// Shared by the clones of a manifest: retention holds those of all backups, with 130,000 pieces for each TiB.
@@ -87,7 +89,7 @@ impl Writer {
         folder.put(STARTED, format!("{started_at}\n")).await?;
         let summary = Summary { name: name.into(), started_at, completed_at: started_at, bytes: 0 };
         let (kind, details, parts) = (kind.into(), Value::Null, Parts::default());
-        Ok(Self { cluster, manifest: Manifest { format: FORMAT, kind, summary, details, parts } })
+        Ok(Self { cluster, manifest: Manifest { format: FORMAT, kind, summary, details, parts, base: None } })
     }
 
     /// Fails if the bucket accepts new objects but does not replace them.
@@ -114,6 +116,11 @@ impl Writer {
     /// Counts what the kind has written beside the parts.
     pub fn add_bytes(&mut self, bytes: u64) {
         self.manifest.summary.bytes += bytes;
+    }
+
+    /// Makes this a differential backup. It is offered only together with `base`, and retention keeps that for it.
+    pub fn set_base(&mut self, base: &Reader) {
+        self.manifest.base = Some(base.manifest.summary.name.clone());
     }
 
     /// Reads `content` to its end.
@@ -248,6 +255,11 @@ impl Reader {
         self.bookmarks.open(self.folder(), name).await
     }
 
+    /// Has the backup read back once more. Until then, it does not count as verified.
+    pub async fn verify_again(&self) -> Result<(), Error> {
+        self.folder().delete(vec![VERIFIED.into()]).await
+    }
+
     /// Checks the pieces that no earlier attempt has checked, one at a time.
     pub(crate) async fn read_back(&self) -> Result<(), Error> {
         for (part, pieces) in &*self.manifest.parts.0 {
@@ -303,6 +315,11 @@ impl Manifest {
         T::deserialize(&self.details).map_err(|error| {
             Error::caused(format!("cannot read the manifest of {}", self.summary.name), &error)
         })
+    }
+
+    /// The name of the full backup that this differential backup needs.
+    pub fn base(&self) -> Option<&str> {
+        self.base.as_deref()
     }
 
     pub fn part_bytes(&self, name: &str) -> u64 {

@@ -1,5 +1,6 @@
 //! Which backups are removed, and which are read back.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -8,22 +9,47 @@ use crate::inventory::{Entry, State};
 use crate::parts::STARTED;
 use crate::{Error, Folder, Reader};
 
+/// Damage to one base spoils many differential backups, so they do not replace the last full ones.
+const FULL_BACKUPS_MIN: usize = 2;
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     keep: usize,
     /// Every time from this one on stays restorable.
     since: Option<Timestamp>,
+    /// Whether the settings ask for differential backups.
+    is_differential: bool,
 }
 
 impl Retention {
     pub(crate) fn new(keep: u16, keep_for: Option<Duration>, now: Timestamp) -> Self {
         let since = keep_for.map(|period| now.checked_sub(period).unwrap_or(Timestamp::MIN));
-        Self { keep: keep.max(1).into(), since }
+        Self { keep: keep.max(1).into(), since, is_differential: false }
     }
 
-    /// The names to remove, newest first: all after the verified backups that suffice, incomplete ones that were
-    /// overtaken, and of those that are marked as damaged all but the newest few.
+    pub(crate) fn differential(self, is_differential: bool) -> Self {
+        Self { is_differential, ..self }
+    }
+
+    /// The names to remove, newest first: the [surplus](Self::surplus), without the full backups that are still needed.
     pub(crate) fn expired(self, entries: &[Entry]) -> Vec<String> {
+        let mut expired = self.surplus(entries);
+        let kept = entries.iter().filter(|entry| !expired.contains(entry.name.as_str()));
+        let bases: BTreeSet<_> = kept.filter_map(Entry::base).collect();
+        expired.retain(|name| !bases.contains(name));
+
+        if self.is_differential || !bases.is_empty() {
+            for backup in last_full_backups(entries) {
+                expired.remove(backup.manifest().summary.name.as_str());
+            }
+        }
+        expired.into_iter().rev().map(str::to_owned).collect()
+    }
+
+    /// All after the verified backups that suffice, incomplete ones that were
+    /// overtaken, and of those that are marked as damaged all but the newest few.
+    fn surplus(self, entries: &[Entry]) -> BTreeSet<&str> {
+        let unread = unread(entries);
         let (mut verified, mut marked, mut is_overtaken) = (0, 0, false);
         // A restore to the start of the period needs a backup that was complete before it.
         let mut covers_period = false;
@@ -37,7 +63,7 @@ impl Retention {
                     // From two, the operator sees that a repetition has not helped.
                     marked > self.keep.max(2)
                 }
-                State::Good(backup) if backup.verified().is_some() => {
+                State::Good(backup) if next_to_read(backup, &unread).is_none() => {
                     verified += 1;
                     covers_period |= !self.is_recent(backup);
                     false
@@ -45,12 +71,17 @@ impl Retention {
                 State::Good(_) | State::Damaged(..) => false,
             }
         };
-        entries.iter().filter(is_expired).map(|entry| entry.name.clone()).collect()
+        entries.iter().filter(is_expired).map(|entry| entry.name.as_str()).collect()
     }
 
     /// Removes the [expired](Self::expired) backups from the bucket and from `entries`, oldest first.
     pub(crate) async fn prune(self, cluster: &Folder, entries: &mut Vec<Entry>) -> Result<(), Error> {
-        for name in self.expired(entries).iter().rev() {
+        // A base goes after the backups that need it, because any removal can fail.
+        let bases: BTreeSet<_> = entries.iter().filter_map(Entry::base).collect();
+        let mut expired = self.expired(entries);
+        expired.sort_by_key(|name| !bases.contains(name.as_str()));
+
+        for name in expired.iter().rev() {
             // From here on the backup is incomplete, even if a member is still writing it.
             cluster.child(name).delete(vec![STARTED.into()]).await?;
             entries.retain(|entry| entry.name != *name);
@@ -64,10 +95,43 @@ impl Retention {
     pub(crate) fn unverified(self, entries: &[Entry]) -> Vec<&Reader> {
         let good = entries.iter().filter_map(Entry::good).enumerate();
         let kept = good.filter(|(newer, backup)| *newer < self.keep || self.is_recent(backup));
-        kept.map(|(_, backup)| backup).filter(|backup| backup.verified().is_none()).take(self.keep).collect()
+        let full = last_full_backups(entries).take(if self.is_differential { FULL_BACKUPS_MIN } else { 0 });
+
+        let unread = unread(entries);
+        let mut named = BTreeSet::new();
+        let wanted = kept.map(|(_, backup)| backup).chain(full);
+        wanted
+            .filter_map(|backup| next_to_read(backup, &unread))
+            .filter(|backup| named.insert(backup.manifest().summary.name.clone()))
+            .take(self.keep)
+            .collect()
     }
 
     fn is_recent(self, backup: &Reader) -> bool {
         self.since.is_some_and(|since| backup.manifest().summary.completed_at > since)
     }
+}
+
+/// Newest first, until enough of them are verified.
+fn last_full_backups(entries: &[Entry]) -> impl Iterator<Item = &Reader> {
+    let full = entries.iter().filter(|entry| entry.base().is_none()).filter_map(Entry::good);
+    let mut verified = 0;
+    full.take_while(move |backup| {
+        let is_needed = verified < FULL_BACKUPS_MIN;
+        verified += usize::from(backup.verified().is_some());
+        is_needed
+    })
+}
+
+/// The good backups that are not verified, by name.
+fn unread(entries: &[Entry]) -> BTreeMap<&str, &Reader> {
+    let unread = entries.iter().filter_map(Entry::good).filter(|backup| backup.verified().is_none());
+    unread.map(|backup| (backup.manifest().summary.name.as_str(), backup)).collect()
+}
+
+/// First the backup's base, then the backup. None if all that a restore needs is verified.
+fn next_to_read<'a>(backup: &Reader, unread: &BTreeMap<&str, &'a Reader>) -> Option<&'a Reader> {
+    let manifest = backup.manifest();
+    let mut needed = manifest.base().into_iter().chain([manifest.summary.name.as_str()]);
+    needed.find_map(|name| unread.get(name).copied())
 }

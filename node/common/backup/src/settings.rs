@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use quartet_client::additions::Additions;
 use quartet_client::backup::options::{self, ExtendedTarget, OptionsFile, RequestStyle};
 use quartet_client::backup::standby::{self, Standby};
 use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
@@ -35,6 +36,7 @@ struct Files {
     backup: Option<ExtendedTarget>,
     restore: Option<Restore>,
     restore_style: RequestStyle,
+    additions: Additions,
     standby: Option<Standby>,
 }
 
@@ -53,6 +55,11 @@ impl Backups {
     /// Whether a backup that starts now is to be compressed.
     pub fn compresses(&self) -> bool {
         self.files.borrow().backup.as_ref().is_some_and(|backup| backup.options.zstd)
+    }
+
+    /// The time between full backups. None if all are full.
+    pub fn full_every(&self) -> Option<Duration> {
+        self.files.borrow().additions.full_every()
     }
 
     /// While there is one, the member must not create an empty cluster.
@@ -149,7 +156,8 @@ impl Backups {
     pub(crate) fn retention(&self) -> Option<Retention> {
         let ExtendedTarget { target, options } = self.files.borrow().backup.clone()?;
         let keep_for = options.keep_for_seconds.map(Duration::from_secs);
-        Some(Retention::new(target.keep, keep_for, jiff::Timestamp::now()))
+        let retention = Retention::new(target.keep, keep_for, jiff::Timestamp::now());
+        Some(retention.differential(self.full_every().is_some()))
     }
 
     /// Fails if the settings name another place by now: nobody knows then whether uploads to `s3` need a header.
@@ -181,12 +189,13 @@ impl Files {
         if let (Some(restore), Some(standby)) = (&mut restore, &standby) {
             restore.chosen.clone_from(&standby.chosen);
         }
+        let additions = Additions::read(folder).map_err(|error| FileError::Wrong(error.to_string()))?;
 
         let buckets = backup.iter_mut().map(|backup| &mut backup.target.s3);
         for s3 in buckets.chain(restore.iter_mut().map(|restore| &mut restore.s3)) {
             Environment::of_process().complete(s3);
         }
-        Ok(Self { backup, restore, restore_style: options.restore, standby })
+        Ok(Self { backup, restore, restore_style: options.restore, additions, standby })
     }
 }
 

@@ -22,6 +22,7 @@ use serde_json::{Map, Value, json};
 use crate::rights::{ExtraRights, UserAccess};
 
 /// In the Secret with the members' passwords. It is missing while all fields have their defaults.
+/// Settings of backups are in a file of this name beside the other ones of [backups](crate::backup).
 pub const FILE: &str = "additions.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ pub struct Additions {
     pub import_accept: Vec<String>,
     /// A StorageCluster's `recovery.replaceAfter`. It is needed when a member is down, and then no other one restarts.
     replace_after_seconds: Option<u64>,
+    /// A ShardedDatabase's `backup.fullEvery`.
+    full_every_seconds: Option<u64>,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
     #[serde(skip)]
     pub unknown: Vec<String>,
@@ -92,6 +95,14 @@ impl Additions {
 
     pub fn set_replace_after(&mut self, time: Option<Duration>) {
         self.replace_after_seconds = time.map(|time| time.as_secs());
+    }
+
+    pub fn full_every(&self) -> Option<Duration> {
+        self.full_every_seconds.map(Duration::from_secs)
+    }
+
+    pub fn set_full_every(&mut self, period: Option<Duration>) {
+        self.full_every_seconds = period.map(|period| period.as_secs());
     }
 
     /// The content of the [`FILE`]. None if there must be no file.

@@ -137,6 +137,20 @@ pub struct Checks {
     pub retention_error: Option<String>,
     /// The member is verifying or removing backups.
     pub is_busy: bool,
+    /// The base of each differential backup, also of a damaged one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    bases: BTreeMap<String, String>,
+}
+
+impl Checks {
+    /// The full backup that this differential backup needs.
+    pub fn base_of(&self, backup: &str) -> Option<&str> {
+        self.bases.get(backup).map(String::as_str)
+    }
+
+    pub fn set_bases(&mut self, bases: BTreeMap<String, String>) {
+        self.bases = bases;
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -44,6 +44,7 @@ pub struct Mark {
 pub struct Details {
     /// The major version of PostgreSQL.
     pub version: String,
+    #[serde(alias = "differentialShards")]
     pub shards: Vec<Base>,
     /// The first point after the base backups.
     pub point: Point,
@@ -105,6 +106,13 @@ impl Details {
         details.filter(|it| it.shards.len() == it.point.shards.len()).ok_or_else(|| {
             Error::new(format!("the backup {} needs a newer version of Quartet", manifest.summary.name))
         })
+    }
+
+    /// The details of a differential backup. Version 0.5.0 cannot read them, so it stops before its retention, which would
+    /// remove the base.
+    pub fn as_differential(&self) -> serde_json::Value {
+        let Self { version, shards, point } = self;
+        json!({"version": version, "differentialShards": shards, "point": point})
     }
 
     /// The point of this backup that has exactly this time.

@@ -1,4 +1,4 @@
-//! `keepFor`, with generated histories.
+//! `keepFor` and `fullEvery`, with generated histories.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,15 @@ fn time(second: i64) -> Timestamp {
 }
 
 async fn take(prefix: &Folder, started: i64, completed: i64) -> Reader {
-    begin(prefix, "a", started, b"data").await.complete(json!({})).await.unwrap();
+    take_on(None, prefix, started, completed).await
+}
+
+async fn take_on(base: Option<&Reader>, prefix: &Folder, started: i64, completed: i64) -> Reader {
+    let mut writer = begin(prefix, "a", started, b"data").await;
+    if let Some(base) = base {
+        writer.set_base(base);
+    }
+    writer.complete(json!({})).await.unwrap();
     let folder = prefix.child("a").child(&name("a", started));
     let mut manifest: Value =
         serde_json::from_str(unsealed(&folder.get(MANIFEST).await.unwrap()).unwrap()).unwrap();
@@ -101,4 +109,71 @@ async fn all_backups_of_the_period_are_verified_and_found_also_if_they_are_many(
     retention.prune(&cluster, &mut entries(&cluster).await).await.unwrap();
     assert_eq!(catalog::list(&cluster).await.unwrap().len(), 301);
     assert_eq!(found(&prefix, LATEST, Some(time(20 * HOUR))).await, name("a", 19 * HOUR));
+}
+
+#[tokio::test]
+async fn a_weekly_full_backup_keeps_its_day_and_only_two_stay() {
+    let (mut random, prefix) = (fastrand::Rng::with_seed(0), Folder::in_memory());
+    let cluster = prefix.child("a");
+    for day in 0..60 {
+        let now = day * 24 * HOUR + random.i64(0..120);
+        let base = catalog::next_base(&cluster, Duration::from_hours(168), time(now)).await.unwrap();
+        assert_eq!(base.is_none(), day % 7 == 0, "day {day}");
+
+        take_on(base.as_ref(), &prefix, now, now).await.mark_verified().await.unwrap();
+        let retention = Retention::new(2, None, time(now)).differential(true);
+        retention.prune(&cluster, &mut entries(&cluster).await).await.unwrap();
+    }
+
+    let day = |backup: &Reader| backup.manifest().summary.started_at.as_second() / (24 * HOUR);
+    assert_eq!(catalog::list(&cluster).await.unwrap().iter().map(day).collect::<Vec<_>>(), [59, 58, 56, 49]);
+}
+
+/// Any backup can be damaged, deleted or in doubt at any time, and `fullEvery` comes and goes.
+#[tokio::test]
+async fn a_listed_backup_has_its_base_and_two_verified_full_backups_stay() {
+    let verified_full = |listed: &[Entry]| {
+        let full = listed.iter().filter(|entry| entry.base().is_none());
+        full.filter_map(|entry| entry.good()?.verified()).count()
+    };
+    for seed in 0..25 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        let (cluster, keep) = (prefix.child("a"), random.u16(1..4));
+        let keep_for = random.bool().then_some(Duration::from_hours(4));
+        let full_every = Duration::from_hours(random.u64(2..7));
+        for now in (0..25).map(|hour| hour * HOUR) {
+            let is_on = random.u8(..6) > 0;
+            let base = catalog::next_base(&cluster, full_every, time(now)).await.unwrap().filter(|_| is_on);
+            take_on(base.as_ref(), &prefix, now, now).await;
+            let good = catalog::list(&cluster).await.unwrap();
+            assert_eq!(good[0].manifest().summary.name, name("a", now), "seed {seed}: its base is damaged");
+
+            let victim = random.choice(good).unwrap();
+            match random.u8(..16) {
+                0 => victim.mark_damaged("a page").await.unwrap(),
+                1 => cluster.child(&victim.manifest().summary.name).clear().await.unwrap(),
+                2 => victim.verify_again().await.unwrap(),
+                3 => drop(begin(&prefix, "a", now + 1, b"data").await),
+                _ => {}
+            }
+
+            let retention = Retention::new(keep, keep_for, time(now)).differential(is_on);
+            let mut listed = entries(&cluster).await;
+            let (full_before, expired) = (verified_full(&listed), retention.expired(&listed));
+            retention.prune(&cluster, &mut listed).await.unwrap();
+            assert!(!is_on || verified_full(&listed) >= full_before.min(2), "seed {seed}");
+
+            let good = |name: &str| listed.iter().find(|entry| entry.name == name).and_then(Entry::good);
+            for entry in &listed {
+                let Some(base) = entry.base() else { continue };
+                assert!(expired.iter().all(|name| name != base), "seed {seed}");
+                assert!(entry.good().is_none() || good(base).is_some(), "seed {seed}");
+            }
+            for backup in retention.unverified(&listed).into_iter().filter(|_| random.u8(..4) > 0) {
+                let base = backup.manifest().base();
+                assert!(base.is_none_or(|base| good(base).unwrap().verified().is_some()), "seed {seed}");
+                backup.mark_verified().await.unwrap();
+            }
+        }
+    }
 }

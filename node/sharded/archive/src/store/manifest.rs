@@ -17,6 +17,8 @@ pub struct Contents {
     pub(super) start: u64,
     /// The files in each object, by its name in the backup's folder. An object can bundle several files, which are in order.
     pub(super) objects: BTreeMap<String, Vec<Stored>>,
+    /// The same for the unchanged files of a differential backup. They are in the folder of its full backup.
+    pub(super) inherited: BTreeMap<String, Vec<Stored>>,
     /// PostgreSQL's files in which the checksum of a page was wrong.
     damaged: Vec<String>,
 }
@@ -39,6 +41,8 @@ struct File {
     #[serde(rename = "rck")]
     repo_sha1: Option<String>,
     checksum_page: Option<bool>,
+    /// The label of the backup that has the file.
+    reference: Option<String>,
 }
 
 impl Ini {
@@ -84,7 +88,9 @@ impl Contents {
     pub(super) fn of(manifest: &Ini) -> Option<Self> {
         manifest.value::<u32>("backrest", "backrest-format").filter(|format| *format == 5)?;
         let Lsn(start) = manifest.value::<String>("backup", "backup-lsn-start")?.parse().ok()?;
-        let mut contents = Self { start, objects: BTreeMap::new(), damaged: Vec::new() };
+        let full = manifest.value::<String>("backup", "backup-prior");
+        let mut contents =
+            Self { start, objects: BTreeMap::new(), inherited: BTreeMap::new(), damaged: Vec::new() };
         for (name, file) in manifest.section("target:file") {
             let file: File = serde_json::from_str(file).ok()?;
             if file.checksum_page == Some(false) {
@@ -93,16 +99,29 @@ impl Contents {
             if file.size > 0 {
                 let object = file.bundle.map_or_else(|| format!("{name}.zst"), |it| format!("bundle/{it}"));
                 let range = file.offset..file.offset.checked_add(file.repo_size.unwrap_or(file.size))?;
-                contents.objects.entry(object).or_default().push(Stored { range, sha1: file.repo_sha1? });
+                let objects = match file.reference {
+                    None => &mut contents.objects,
+                    label if label == full => &mut contents.inherited,
+                    Some(_) => return None,
+                };
+                objects.entry(object).or_default().push(Stored { range, sha1: file.repo_sha1? });
             }
         }
-        contents.objects.values_mut().for_each(|files| files.sort_by_key(|file| file.range.start));
+        for files in contents.objects.values_mut().chain(contents.inherited.values_mut()) {
+            files.sort_by_key(|file| file.range.start);
+        }
         (!contents.objects.is_empty()).then_some(contents)
     }
 
     /// The size in the bucket.
     pub fn bytes(&self) -> u64 {
         self.objects.values().map(|files| end(files)).sum()
+    }
+
+    /// What a restore downloads.
+    pub fn restored_bytes(&self) -> u64 {
+        let inherited = self.inherited.values().flatten().map(|file| file.range.end - file.range.start);
+        self.bytes() + inherited.sum::<u64>()
     }
 
     /// pgBackRest copies damaged pages, and succeeds.

@@ -6,15 +6,20 @@
 //! archive/STANZA/VERSION-1/TIMELINE+LOG/SEGMENT-SHA1.zst
 //! ```
 //!
+//! The label of a full backup is `TIMEF`. That of a differential one begins with it: `TIMEF_TIMED`.
+//!
 //! Its own commands do not fit: `info` and `verify` succeed when they cannot read the bucket, `verify` reads all backups
 //! each time, and `expire` removes by count. Its next backup drops removed labels from `backup.info`.
 
 mod manifest;
+mod segment_set;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{TryStreamExt, future};
+use futures::TryStreamExt;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
 pub use manifest::Contents;
 use manifest::Ini;
 use quartet_backup::{Error, Folder};
@@ -24,6 +29,8 @@ use crate::{REPOSITORY, Stanza};
 
 const MANIFEST: &str = "backup.manifest";
 const SEGMENT_BYTES: u64 = 16 << 20;
+/// The most that one request of S3 deletes.
+const DELETIONS_AT_ONCE: usize = 1000;
 
 /// The objects of one stanza. [`Error::Failed`] says nothing about them; other errors are proven damage.
 pub struct Store {
@@ -55,14 +62,40 @@ impl Store {
         Ok(proven(self.segments().await)?.is_ok() && proven(self.labels().await)?.is_ok())
     }
 
-    /// See [`crate::Task::Keep`].
+    /// Whether pgBackRest would build a differential backup on this full one. It takes the newest that has a manifest,
+    /// and fails if it finds a trace of a later one.
+    pub async fn is_next_base(&self, label: &str) -> Result<bool, Error> {
+        let newest = proven(self.labels().await)?.unwrap_or_default().pop_last();
+        if newest.as_deref().map(full_label) != Some(label) {
+            return Ok(false);
+        }
+
+        let mut has_manifest = false;
+        let mut objects = self.bases.list();
+        while let Some((name, _)) = objects.try_next().await? {
+            if label_of(&name).map(full_label) > Some(label) {
+                return Ok(false);
+            }
+            has_manifest |= name.split_once('/') == Some((label, MANIFEST));
+        }
+        Ok(has_manifest)
+    }
+
+    /// Whether an object of this backup was written after `time`, by the bucket's clock.
+    pub async fn was_written_after(&self, label: &str, time: Timestamp) -> Result<bool, Error> {
+        self.bases.child(label).objects().try_any(|object| std::future::ready(object.modified > time)).await
+    }
+
+    /// See [`crate::Task::Keep`]. A differential backup keeps its full one.
     pub async fn keep(&self, labels: &[String]) -> Result<(), Error> {
         let mut starts = BTreeMap::new();
         for label in labels {
             starts.insert(label.as_str(), proven(self.contents(label).await)?.ok().map(|it| it.start));
         }
         let Some((newest, _)) = starts.iter().rfind(|(_, start)| start.is_some()) else { return Ok(()) };
-        remove(&self.bases, |name| label_of(name).is_some_and(|it| it < *newest && !starts.contains_key(it)))
+        let kept: BTreeSet<&str> =
+            labels.iter().flat_map(|label| [label.as_str(), full_label(label)]).collect();
+        remove(&self.bases, |name| label_of(name).is_some_and(|it| it < *newest && !kept.contains(it)))
             .await?;
         // None is the least: if the start of a backup is unknown, all WAL stays.
         let Some(Some(start)) = starts.values().min() else { return Ok(()) };
@@ -93,6 +126,11 @@ impl Store {
     }
 }
 
+/// The label of the full backup that this backup is or needs.
+pub fn full_label(label: &str) -> &str {
+    label.split_once('_').map_or(label, |(full, _)| full)
+}
+
 /// The outer error proves nothing, the inner one is damage.
 fn proven<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error> {
     match result {
@@ -114,15 +152,25 @@ async fn read(folder: &Folder, name: &str) -> Result<Ini, Error> {
 }
 
 async fn remove(folder: &Folder, is_old: impl Fn(&str) -> bool) -> Result<(), Error> {
-    let old = folder.list().try_filter_map(|(name, _)| future::ok(is_old(&name).then_some(name)));
-    folder.delete(old.try_collect().await?).await
+    let mut old = Vec::new();
+    let mut objects = folder.list();
+    while let Some((name, _)) = objects.try_next().await? {
+        if is_old(&name) {
+            old.push(name);
+        }
+        if old.len() == DELETIONS_AT_ONCE {
+            folder.delete(std::mem::take(&mut old)).await?;
+        }
+    }
+    folder.delete(old).await
 }
 
 /// The backup's label in `20270131-030000F/…`, or in the name of its manifest's copy in `backup.history`.
 fn label_of(name: &str) -> Option<&str> {
     let name = name.strip_prefix("backup.history/").map_or(Some(name), |rest| rest.rsplit('/').next())?;
     let label = name.split(['/', '.']).next()?;
-    jiff::civil::DateTime::strptime("%Y%m%d-%H%M%SF", label).is_ok().then_some(label)
+    let mut parts = label.splitn(2, '_').zip(["%Y%m%d-%H%M%SF", "%Y%m%d-%H%M%SD"]);
+    parts.all(|(part, format)| DateTime::strptime(format, part).is_ok()).then_some(label)
 }
 
 /// The timeline, and the number of the segment from the start of all WAL.
@@ -142,8 +190,10 @@ mod tests {
 
     #[test]
     fn only_names_of_backups_and_segments_can_be_old() {
-        for name in ["20270131-030000F/bundle/1", "backup.history/2027/20270131-030000F.manifest.gz"] {
-            assert_eq!(label_of(name), Some("20270131-030000F"));
+        for label in ["20270131-030000F", "20270131-030000F_20270201-030000D"] {
+            for name in [format!("{label}/bundle/1"), format!("backup.history/2027/{label}.manifest.gz")] {
+                assert_eq!(label_of(&name), Some(label));
+            }
         }
         for number in [1, 0xFF, 0x100, 0x12_3456] {
             assert_eq!(
@@ -160,9 +210,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn more_objects_are_removed_than_one_request_takes() {
+        let folder = Folder::in_memory();
+        for number in 0..DELETIONS_AT_ONCE + 10 {
+            folder.put(&number.to_string(), "").await.unwrap();
+        }
+        remove(&folder, |name| name != "7").await.unwrap();
+        assert_eq!(folder.list().try_collect::<Vec<_>>().await.unwrap(), [("7".to_owned(), 0)]);
+    }
+
+    #[tokio::test]
     async fn nothing_is_removed_for_a_backup_that_cannot_be_read() {
         let cluster = Folder::in_memory();
-        let store = Store::new(&cluster, &Stanza::new(0, jiff::Timestamp::UNIX_EPOCH));
+        let store = Store::new(&cluster, &Stanza::new(0, Timestamp::UNIX_EPOCH));
         store.bases.put("20270101-030000F/bundle/1", "old").await.unwrap();
         store.bases.put("20270102-030000F/backup.manifest", "<html>").await.unwrap();
         store.wal.put(&format!("15-1/0/{}-abc.zst", segment_name(1, 1)), "old").await.unwrap();

@@ -1,6 +1,6 @@
 //! Whether a base backup can be restored up to its first point: by listings, or by reading it back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
 
@@ -12,7 +12,8 @@ use sha1::{Digest, Sha1};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::manifest::{Stored, end};
-use super::{SEGMENT_BYTES, Store, proven, segment_name, segment_of};
+use super::segment_set::{SegmentSet, history_name};
+use super::{SEGMENT_BYTES, Store, full_label, proven, segment_name, segment_of};
 use crate::point::Mark;
 
 const PIECE_BYTES: u64 = if cfg!(test) { 7 } else { 8 << 20 };
@@ -23,8 +24,8 @@ pub struct Checked(BTreeMap<String, Complete>);
 
 #[derive(Clone, Copy)]
 struct Complete {
-    /// A hash of the names and sizes in its folder.
-    listing: u64,
+    /// Hashes of the names and sizes in its folder, and in that of its full backup.
+    listing: (u64, Option<u64>),
     start: u64,
 }
 
@@ -47,28 +48,24 @@ impl Store {
                 *listings.entry(label.to_owned()).or_default() ^= xxh3_64_with_seed(name.as_bytes(), size);
             }
         }
-        let (mut segments, mut others, mut objects) = (BTreeSet::new(), BTreeSet::new(), wal.list());
+        let (mut segments, mut objects) = (SegmentSet::default(), wal.list());
         while let Some((name, _)) = objects.try_next().await? {
-            match segment_of(&name) {
-                Some(segment) => segments.insert(segment),
-                None => others.insert(name),
-            };
+            segments.insert(&name);
         }
-        checked.0.retain(|label, known| listings.get(label) == Some(&known.listing));
+        let listing_of =
+            |label: &str| Some((*listings.get(label)?, listings.get(full_label(label)).copied()));
+        checked.0.retain(|label, known| listing_of(label) == Some(known.listing));
         let mut lacking = BTreeMap::new();
         for (label, mark) in bases {
             let check = async {
                 let gone = || Error::Missing(self.bases.child(label).to_string());
-                let listing = *listings.get(label).filter(|_| labels.contains(label)).ok_or_else(gone)?;
+                let listing = listing_of(label).filter(|_| labels.contains(label)).ok_or_else(gone)?;
                 let start = match checked.0.get(label) {
                     Some(known) => known.start,
                     None => self.complete_contents(label).await?.start,
                 };
                 checked.0.insert(label.clone(), Complete { listing, start });
-                let segment =
-                    needed(start, mark).find(|number| !segments.contains(&(mark.timeline, *number)));
-                let missing = segment.map(|number| segment_name(mark.timeline, number));
-                let missing = missing.or(history(mark).filter(|name| !others.contains(name)));
+                let missing = segments.first_missing(mark.timeline, needed(start, mark));
                 missing.map_or(Ok(()), |name| Err(Error::Missing(format!("the WAL file {name} in {wal}"))))
             };
             lacking.extend(proven(check.await)?.err().map(|error| (label.clone(), error)));
@@ -76,7 +73,8 @@ impl Store {
         Ok(lacking)
     }
 
-    /// Reads the base backup and the WAL up to the mark, and compares all checksums.
+    /// Reads the base backup and the WAL up to the mark, and compares all checksums. Of a differential backup, it reads
+    /// only the changed files.
     pub async fn verify(&self, label: &str, mark: &Mark) -> Result<(), Error> {
         self.verify_from(Bookmark::default(), label, mark).await
     }
@@ -94,7 +92,7 @@ impl Store {
             }
         }
         let wal = self.segments().await?;
-        if let Some(name) = history(mark) {
+        if let Some(name) = history_name(mark.timeline) {
             wal.get(&name).await?;
         }
         let mut names = BTreeMap::new();
@@ -116,28 +114,30 @@ impl Store {
 
     /// Fails if an object is missing or too short.
     async fn complete_contents(&self, label: &str) -> Result<super::Contents, Error> {
-        let (contents, folder) = (self.contents(label).await?, self.bases.child(label));
-        let sizes: BTreeMap<String, u64> = folder.list().try_collect().await?;
-        for (name, files) in &contents.objects {
-            match sizes.get(name) {
-                None => return Err(Error::Missing(folder.child(name).to_string())),
-                Some(size) if *size < end(files) => {
-                    return Err(Error::Damaged(folder.child(name).to_string()));
-                }
-                Some(_) => {}
-            }
+        let contents = self.contents(label).await?;
+        has_objects(&self.bases.child(label), &contents.objects).await?;
+        if !contents.inherited.is_empty() {
+            has_objects(&self.bases.child(full_label(label)), &contents.inherited).await?;
         }
         Ok(contents)
     }
 }
 
+async fn has_objects(folder: &Folder, objects: &BTreeMap<String, Vec<Stored>>) -> Result<(), Error> {
+    let sizes: BTreeMap<String, u64> = folder.list().try_collect().await?;
+    for (name, files) in objects {
+        match sizes.get(name) {
+            None => return Err(Error::Missing(folder.child(name).to_string())),
+            Some(size) if *size < end(files) => return Err(Error::Damaged(folder.child(name).to_string())),
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
 /// The numbers of the segments. A backup and its first point have the same timeline.
 fn needed(start: u64, mark: &Mark) -> Range<u64> {
     start / SEGMENT_BYTES..mark.position.0.div_ceil(SEGMENT_BYTES)
-}
-
-fn history(mark: &Mark) -> Option<String> {
-    (mark.timeline > 1).then(|| format!("{:08X}.history", mark.timeline))
 }
 
 async fn verify_object(folder: &Folder, name: &str, files: &[Stored]) -> Result<(), Error> {
