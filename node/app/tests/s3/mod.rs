@@ -5,10 +5,15 @@ pub(crate) mod tools;
 mod usage;
 
 use std::process::Command;
+use std::time::Duration;
 
 use quartet_test_support::installed::{python, run, tests_folder};
-use quartet_test_support::{Cluster, random, sized, until};
+use quartet_test_support::{
+    Cluster, Founder, Link, MEMBERS, Speed, free_port, loopback, random, sized, until, until_true,
+};
 use serde_json::json;
+
+use crate::transfers::raft::behind_link;
 
 const SECRET: &str = "a/secret+of-the-test";
 
@@ -94,4 +99,25 @@ async fn slow_clients_are_served_up_to_the_limits() {
     let memory = sized("32Mi", "512Mi");
     let role = ["storage", "--copies", "1", "--health-timeout", "1m", "--memory-limit", memory];
     script("slow.py", &configured(Cluster::start(&role).await).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_copy_keeps_its_client_waiting() {
+    let mut cluster = Cluster::stopped(&["storage"], MEMBERS, Founder::Peers);
+    let mut link = Link::default();
+    for member in &mut cluster.members {
+        let port = free_port();
+        member.command.arg(format!("--blocks={}", behind_link(port)));
+        link.relay(loopback(port), behind_link(port), Duration::ZERO).await;
+    }
+    cluster.start_all();
+    cluster.all_ready().await;
+    let cluster = configured(cluster).await;
+
+    let slowing = async {
+        until_true("the source is stored", async || cluster.folder().join("wants-slow").exists()).await;
+        link.set(Speed::BytesPerSecond(250_000));
+        std::fs::write(cluster.folder().join("is-slow"), "").unwrap();
+    };
+    tokio::join!(script("slow_copy.py", &cluster), slowing);
 }

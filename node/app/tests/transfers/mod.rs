@@ -6,7 +6,7 @@
 //!
 //! `QUARTET_FAULTS` sets the number of rounds, and `QUARTET_TRANSFER_SECONDS` the time before each fault.
 
-mod raft;
+pub(crate) mod raft;
 mod slow;
 
 use std::collections::BTreeSet;

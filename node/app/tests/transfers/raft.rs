@@ -19,7 +19,7 @@ const MESSAGE_BYTES: usize = 1_000_000;
 const FILE_BYTES: usize = 14 << 20;
 
 /// A member listens here. The others use the same port of 127.0.0.1, where the link is.
-pub(super) fn behind_link(port: u16) -> SocketAddr {
+pub(crate) fn behind_link(port: u16) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, 2), port).into()
 }
 

@@ -26,6 +26,7 @@ mod outline;
 mod policy;
 mod public;
 mod put;
+mod slow_copy;
 mod sums;
 mod tags;
 mod upkeep;
@@ -48,7 +49,7 @@ use quartet_serve::access::{Audience, client_address, guard};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::{HttpResponse, S3Error, S3Result, s3_error};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 pub(crate) use upkeep::{CreatedBuckets, Upkeep};
 
 use crate::backup;
@@ -76,6 +77,8 @@ struct Api {
     is_anonymous: bool,
     /// Shared by the copies that serve one request.
     signature: Arc<SignatureCheck>,
+    /// Also belongs to one request. See [`slow_copy::keep_alive`].
+    copy_accepted: Arc<Notify>,
 }
 
 /// Extension of a request: its operation, once that and its bucket are known.
@@ -90,6 +93,7 @@ pub(crate) fn router(storage: Arc<Storage>, S3 { settings, .. }: S3, exposure: E
         exposure: Arc::new(exposure),
         is_anonymous: false,
         signature: Arc::default(),
+        copy_accepted: Arc::default(),
     };
     let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
     guard(routes.with_state(Arc::new(api)), &security, Audience::S3)
@@ -152,8 +156,14 @@ impl Api {
 
         let address = client_address(&request);
         let signature = Arc::<SignatureCheck>::default();
-        let api = Self { signature: Arc::clone(&signature), ..self.clone() };
-        let mut response = api.answer(host, request).await.unwrap_or_else(error_response);
+        let copy_accepted = Arc::<Notify>::default();
+        let api = Self {
+            signature: Arc::clone(&signature),
+            copy_accepted: Arc::clone(&copy_accepted),
+            ..self.clone()
+        };
+        let answer = async move { api.answer(host, request).await.unwrap_or_else(error_response) };
+        let mut response = slow_copy::keep_alive(Box::pin(answer), &copy_accepted).await;
         if response.status() == StatusCode::FORBIDDEN {
             signature.record_forbidden(address);
         }

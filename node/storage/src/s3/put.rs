@@ -164,6 +164,9 @@ impl Api {
         let memory = storage.memory.upload(at_most, &storage.view.counts).await.map_err(refused)?;
         let upload = Upload::begin(storage, key, size_bytes.unwrap_or(0), Sums::new(algorithm));
         let mut upload = upload.await.map_err(refused)?;
+        if matches!(source, Source::Object(_)) {
+            self.copy_accepted.notify_one();
+        }
         let (mut left, wrong_length) =
             (size_bytes, || s3_error!(IncompleteBody, "the body does not have its stated length"));
         while let Some(piece) = source.next().await? {
