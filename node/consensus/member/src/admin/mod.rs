@@ -57,7 +57,7 @@ pub(crate) fn router(
 }
 
 async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
-    let room = admin.shell.disk_bytes().unwrap_or_else(|error| {
+    let disk_bytes = admin.shell.disk_bytes().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the free space of the volume");
         (0, 0)
     });
@@ -66,7 +66,7 @@ async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
         draining: admin.shell.is_draining(),
         quiet: admin.shell.is_quiet(admin.quiet) && !admin.role.is_handing_over(),
         hold: admin.role.hold(),
-        ..report::member(&report, admin.shell.about(), room)
+        ..report::member(&report, admin.shell.about(), disk_bytes)
     };
     admin.role.complete_report(&mut report).await;
     Json(report)

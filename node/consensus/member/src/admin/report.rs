@@ -13,8 +13,8 @@ use crate::About;
 /// A member that is at most so far behind counts as caught up. One or two round trips bring the rest.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// `room`: free and total bytes of the volume.
-pub(super) fn member(report: &engine::Report, about: &About, room: (u64, u64)) -> MemberReport {
+/// `disk_bytes`: free and total bytes of the volume.
+pub(super) fn member(report: &engine::Report, about: &About, disk_bytes: (u64, u64)) -> MemberReport {
     let state = match (&report.damage, report.cluster) {
         (Some(_), _) => MemberState::Blocked,
         (None, None) => MemberState::Empty,
@@ -29,8 +29,8 @@ pub(super) fn member(report: &engine::Report, about: &About, room: (u64, u64)) -
         state,
         message: report.damage.clone().or_else(|| report.trouble.clone()),
         groups: report.groups.iter().map(group).collect(),
-        disk_free_bytes: room.0,
-        disk_total_bytes: room.1,
+        disk_free_bytes: disk_bytes.0,
+        disk_total_bytes: disk_bytes.1,
         draining: false,
         quiet: false,
         hold: None,

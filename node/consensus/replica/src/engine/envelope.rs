@@ -6,12 +6,12 @@ use quartet_raft::MemberId;
 
 use crate::wire::Key;
 
-/// Identifies one request in all of its attempts. `member` accepted it from the client, in its run number `boots`.
+/// Identifies one command in all of its attempts. `member` accepted it from the client, in its run number `boots`.
 ///
 /// A *slot* is a number that the member gives to one pending command at a time. A higher `sequence` in the same slot shows
 /// that the member no longer needs the slot's previous answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Session {
+pub(super) struct CommandId {
     pub(super) member: MemberId,
     pub(super) boots: u64,
     pub(super) slot: u32,
@@ -20,22 +20,22 @@ pub(super) struct Session {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Envelope {
-    pub(super) session: Session,
-    /// The client's idempotency key. A client's retry gets a new session, so only the key shows that it is a retry.
+    pub(super) command_id: CommandId,
+    /// The client's idempotency key. A client's retry gets a new command ID, so only the key shows that it is a retry.
     pub(super) key: Option<Key>,
     pub(super) command: Bytes,
 }
 
 impl Envelope {
     pub(super) fn encode(&self) -> Bytes {
-        let session = self.session;
-        let (ordinal, incarnation) = encode_member(session.member);
+        let command_id = self.command_id;
+        let (ordinal, incarnation) = encode_member(command_id.member);
         let wire = EnvelopeWire {
             ordinal,
             incarnation,
-            boots: session.boots,
-            slot: session.slot,
-            sequence: session.sequence,
+            boots: command_id.boots,
+            slot: command_id.slot,
+            sequence: command_id.sequence,
             key: self.key.as_ref().map(|key| KeyWire { name: key.name.clone(), digest: key.digest.to_vec() }),
             command: self.command.clone(),
         };
@@ -50,8 +50,8 @@ impl Envelope {
             None => None,
             Some(key) => Some(Key { name: key.name, digest: key.digest.try_into().ok()? }),
         };
-        let session = Session { member, boots: wire.boots, slot: wire.slot, sequence: wire.sequence };
-        Some(Self { session, key, command: wire.command })
+        let command_id = CommandId { member, boots: wire.boots, slot: wire.slot, sequence: wire.sequence };
+        Some(Self { command_id, key, command: wire.command })
     }
 }
 
@@ -97,10 +97,10 @@ mod tests {
 
     #[test]
     fn round_trip() {
-        let session =
-            Session { member: MemberId { ordinal: 2, incarnation: 7 }, boots: 3, slot: 4, sequence: 5 };
+        let command_id =
+            CommandId { member: MemberId { ordinal: 2, incarnation: 7 }, boots: 3, slot: 4, sequence: 5 };
         for key in [None, Some(Key { name: "k".into(), digest: [9; 16] })] {
-            let envelope = Envelope { session, key, command: Bytes::from_static(b"command") };
+            let envelope = Envelope { command_id, key, command: Bytes::from_static(b"command") };
             assert_eq!(Envelope::decode(envelope.encode()), Some(envelope));
         }
     }

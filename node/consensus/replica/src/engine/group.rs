@@ -18,7 +18,7 @@ use quartet_raft::{
 use super::EngineSettings;
 use super::broken::BrokenRule;
 use super::clock::LogClock;
-use super::envelope::Session;
+use super::envelope::CommandId;
 use super::once::Once;
 use super::orphans::Orphans;
 use super::outbox::Outbox;
@@ -35,7 +35,7 @@ use crate::wire::{Failure, PeerMessage};
 /// Where a reply goes: to a pending request of this member, or to another member.
 ///
 /// A peer's `id` is the ID of its forward, except with the outcome of an applied command. The log does not contain the
-/// forward's ID, so that outcome carries the session's sequence number.
+/// forward's ID, so that outcome carries the command's sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Requester {
     Here { sequence: u64 },
@@ -44,9 +44,9 @@ pub(super) enum Requester {
 
 /// A command that has not been proposed yet.
 pub(super) struct PendingCommand {
-    /// Used only for a refusal. The outcome of an applied command is addressed by its session.
+    /// Used only for a refusal. The outcome of an applied command is addressed by its ID.
     pub(super) requester: Requester,
-    pub(super) session: Session,
+    pub(super) command_id: CommandId,
     /// The encoded envelope.
     pub(super) entry: Bytes,
 }
@@ -208,7 +208,7 @@ impl<S: StateMachine> Group<S> {
 
         if let Some(standing) = effects.standing {
             self.update_role(now, standing.role == Role::Leader, standing.leader.is_some());
-            out.stood.push(self.id);
+            out.changed_groups.push(self.id);
         }
 
         for entry in effects.apply {

@@ -11,19 +11,19 @@
 //! # The path of a write
 //!
 //! 1. [`Event::Request`] brings a client's command to any member, and names its group. `requests.rs` keeps it until it is
-//!    answered, in an *envelope* with a *session* (`envelope.rs`). A session identifies one request, not a client.
+//!    answered, in an *envelope* with a `CommandId` (`envelope.rs`).
 //! 2. `routing.rs` forwards the envelope to the leader of its group, unless this member is the leader. Without an answer,
-//!    or when the leader changes, it is sent again. Each of these *attempts* has the same session.
-//! 3. The leader checks that the state has room to grow, on disk and in memory, and queues the command (`room.rs`).
+//!    or when the leader changes, it is sent again. Each of these *attempts* has the same ID.
+//! 3. The leader checks that the state has room to grow, on disk and in memory, and queues the command (`admission.rs`).
 //! 4. `take_output` proposes the queued commands of each group to Raft (`group/propose.rs`). `group.rs` turns Raft's
 //!    effects into records for the batch and messages for the followers.
 //! 5. Each follower gets the entries in an [`Event::Message`], and writes them. Its acknowledgment is held back until
 //!    [`Event::Synced`] says that the batch is on disk. The leader counts its own copy only after its own `Synced`.
 //! 6. When a majority has the entry, every member applies it to its state machine (`group/apply.rs`). `once.rs` recognizes
-//!    a member's repeated attempt by its session, and a client's own retry by its optional *idempotency key*.
+//!    a member's repeated attempt by its ID, and a client's own retry by its optional *idempotency key*.
 //! 7. The state machine *settles* the command: it gives the answer, at once or, for example for a lock, with a later entry.
 //!    Until then the command is a *wait*, and its log index is its *ticket*.
-//! 8. `routing.rs` delivers the answer to the member that the session names, so a new leader can answer too. That member
+//! 8. `routing.rs` delivers the answer to the member that the ID names, so a new leader can answer too. That member
 //!    takes it from its own state machine or from the leader's reply, whichever comes first, for [`Output::answers`].
 //!
 //! A query takes the same way to the leader, but is not logged. The leader answers when Raft has confirmed its leadership.
@@ -44,6 +44,7 @@
 //! | `disk.rs` | restricts a member whose disk hangs |
 //! | `broken.rs` | rules that the simulator disables, to test its own checks |
 
+mod admission;
 mod api;
 mod backup;
 mod broken;
@@ -62,7 +63,6 @@ mod receiving;
 mod recovery;
 mod report;
 mod requests;
-mod room;
 mod routing;
 mod share;
 mod state;
@@ -138,7 +138,7 @@ pub struct Engine<S> {
     answers: Vec<(RequestId, Result<Bytes, Failure>)>,
     command_results: Vec<(RequestId, CommandResult)>,
     /// Groups whose role, term or known leader changed since the last output.
-    stood: Vec<(GroupId, Standing)>,
+    new_standings: Vec<(GroupId, Standing)>,
     /// Configuration indexes at the time of the last `Output::addresses`.
     address_indexes: Vec<Index>,
 }
@@ -187,7 +187,7 @@ impl<S: StateMachine> Engine<S> {
             suspicions: Suspicions::default(),
             answers: Vec::new(),
             command_results: Vec::new(),
-            stood: Vec::new(),
+            new_standings: Vec::new(),
             address_indexes: Vec::new(),
         };
 
@@ -279,7 +279,7 @@ impl<S: StateMachine> Engine<S> {
             answers: std::mem::take(&mut self.answers),
             command_results: std::mem::take(&mut self.command_results),
             addresses: self.changed_addresses(),
-            stood: std::mem::take(&mut self.stood),
+            stood: std::mem::take(&mut self.new_standings),
             dropped_keys: Vec::new(),
             fatal: outbox.fatal,
         }
@@ -323,7 +323,7 @@ impl<S: StateMachine> Engine<S> {
         }
         if is_first_sync {
             self.finish_recovery();
-            self.outbox.stood.extend(self.groups.keys());
+            self.outbox.changed_groups.extend(self.groups.keys());
         }
 
         while let Some(done) = self.unsynced.pop_front_if(|oldest| oldest.batch <= batch) {

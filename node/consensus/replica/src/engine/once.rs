@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime, MemberId};
 
-use super::envelope::{Envelope, Session};
+use super::envelope::{CommandId, Envelope};
 use crate::state_machine::{Answer, At};
 use crate::wire::{Failure, Key};
 
@@ -47,13 +47,13 @@ pub(super) struct Once {
     expiries: BTreeSet<(LogTime, Arc<str>)>,
     /// The memory of the keys in `expiries`.
     key_bytes: u64,
-    /// The sessions and the key that wait for each ticket. Derived from the fields above.
+    /// The commands and the key that wait for each ticket. Derived from the fields above.
     waiting: BTreeMap<Index, Waiting>,
     /// Tickets whose client stopped waiting in this step.
     released: BTreeSet<Index>,
 }
 
-/// The sessions of one run of a member.
+/// The session of one run of a member.
 #[derive(Debug, Default)]
 struct Run {
     boots: u64,
@@ -93,31 +93,31 @@ enum Progress<T> {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    sessions: Vec<Session>,
+    commands: Vec<CommandId>,
     key: Option<Arc<str>>,
 }
 
 impl Once {
     /// Checks whether the command at `at` is new. `keys_max` limits the number of stored keys.
     pub(super) fn begin(&mut self, at: At, envelope: &Envelope, keys_max: usize) -> Begin {
-        let session = envelope.session;
-        let Some(run) = self.runs.get_mut(&session.member) else {
+        let command_id = envelope.command_id;
+        let Some(run) = self.runs.get_mut(&command_id.member) else {
             return Begin::Stale;
         };
-        if session.boots < run.boots {
+        if command_id.boots < run.boots {
             return Begin::Stale;
         }
-        if session.boots > run.boots {
-            let next = Run { boots: session.boots, ..Run::default() };
+        if command_id.boots > run.boots {
+            let next = Run { boots: command_id.boots, ..Run::default() };
             let ended = std::mem::replace(run, next);
-            self.end_run(session.member, &ended);
+            self.end_run(command_id.member, &ended);
         }
 
-        if let Some(slot) = self.run(&session).and_then(|run| run.slots.get(&session.slot)) {
-            if session.sequence < slot.sequence {
+        if let Some(slot) = self.run(&command_id).and_then(|run| run.slots.get(&command_id.slot)) {
+            if command_id.sequence < slot.sequence {
                 return Begin::Stale;
             }
-            if session.sequence == slot.sequence {
+            if command_id.sequence == slot.sequence {
                 return match &slot.progress {
                     Progress::Pending(_) => Begin::Pending,
                     Progress::Done(outcome) => Begin::Known(outcome.clone()),
@@ -133,19 +133,19 @@ impl Once {
         };
 
         if let Progress::Pending(ticket) = progress {
-            self.waiting.entry(ticket).or_default().sessions.push(session);
+            self.waiting.entry(ticket).or_default().commands.push(command_id);
         }
-        self.fill_slot(session, progress);
+        self.fill_slot(command_id, progress);
         begin
     }
 
-    /// Replaces the previous request of the session's slot.
-    fn fill_slot(&mut self, session: Session, progress: Progress<Outcome>) {
-        let Some(run) = self.run_mut(&session) else { return };
-        let slot = Slot { sequence: session.sequence, progress };
-        let Some(previous) = run.slots.insert(session.slot, slot) else { return };
+    /// Replaces the previous command of the slot.
+    fn fill_slot(&mut self, command_id: CommandId, progress: Progress<Outcome>) {
+        let Some(run) = self.run_mut(&command_id) else { return };
+        let slot = Slot { sequence: command_id.sequence, progress };
+        let Some(previous) = run.slots.insert(command_id.slot, slot) else { return };
 
-        self.stop_waiting(&Session { sequence: previous.sequence, ..session }, &previous);
+        self.stop_waiting(&CommandId { sequence: previous.sequence, ..command_id }, &previous);
         // The member gave up the previous request. If it has a key, the client may still retry it and must find its
         // place.
         let is_keyed = |ticket: &Index| self.waiting.get(ticket).is_some_and(|waiting| waiting.key.is_some());
@@ -153,9 +153,9 @@ impl Once {
     }
 
     /// Whether this request, or another one with its key, was applied before.
-    pub(super) fn knows(&self, Envelope { session, key, .. }: &Envelope) -> bool {
-        let slot = self.run(session).and_then(|run| run.slots.get(&session.slot));
-        slot.is_some_and(|slot| slot.sequence >= session.sequence)
+    pub(super) fn knows(&self, Envelope { command_id, key, .. }: &Envelope) -> bool {
+        let slot = self.run(command_id).and_then(|run| run.slots.get(&command_id.slot));
+        slot.is_some_and(|slot| slot.sequence >= command_id.sequence)
             || key.as_ref().is_some_and(|key| self.keys.contains_key(key.name.as_str()))
     }
 
@@ -168,9 +168,9 @@ impl Once {
         self.key_bytes
     }
 
-    /// The tickets that are not settled, each with its sessions, and whether it has a key.
-    pub(super) fn waits(&self) -> impl Iterator<Item = (Index, &[Session], bool)> {
-        self.waiting.iter().map(|(ticket, waiting)| (*ticket, &waiting.sessions[..], waiting.key.is_some()))
+    /// The tickets that are not settled, each with its commands, and whether it has a key.
+    pub(super) fn waits(&self) -> impl Iterator<Item = (Index, &[CommandId], bool)> {
+        self.waiting.iter().map(|(ticket, waiting)| (*ticket, &waiting.commands[..], waiting.key.is_some()))
     }
 
     /// Whether this key is stored or there is room for it.
@@ -206,7 +206,7 @@ impl Once {
         Progress::Pending(at.index)
     }
 
-    /// Stores the answer to a ticket at `at`. Returns the sessions that wait for it.
+    /// Stores the answer to a ticket at `at`. Returns the commands that wait for it.
     ///
     /// An answer that is not `decided` frees the idempotency key, so that the client's retry is applied as a new command.
     pub(super) fn settle(
@@ -215,13 +215,13 @@ impl Once {
         ticket: Index,
         answer: &Answer,
         key_lifetime_ms: u64,
-    ) -> Vec<Session> {
+    ) -> Vec<CommandId> {
         let Some(waiting) = self.waiting.remove(&ticket) else {
             return Vec::new();
         };
 
-        for session in &waiting.sessions {
-            if let Some(slot) = self.slot_of(session) {
+        for command_id in &waiting.commands {
+            if let Some(slot) = self.slot_of(command_id) {
                 slot.progress = Progress::Done(Ok(answer.body.clone()));
             }
         }
@@ -238,28 +238,28 @@ impl Once {
                 self.keys.remove(&name);
             }
         }
-        waiting.sessions
+        waiting.commands
     }
 
-    /// Extends the member's whole run, not only this session: any command shows that the member is still running.
-    pub(super) fn extend_session(&mut self, session: &Session, expires: LogTime) {
-        if let Some(run) = self.run_mut(session) {
+    /// Any command shows that its member is still running.
+    pub(super) fn extend_session(&mut self, command_id: &CommandId, expires: LogTime) {
+        if let Some(run) = self.run_mut(command_id) {
             run.expires = Some(expires);
         }
     }
 
     /// Whether the run of this member lasts at least until `time` without further commands.
-    pub(super) fn lasts_until(&self, session: &Session, time: LogTime) -> bool {
-        self.run(session).is_some_and(|run| run.expires >= Some(time))
+    pub(super) fn lasts_until(&self, command_id: &CommandId, time: LogTime) -> bool {
+        self.run(command_id).is_some_and(|run| run.expires >= Some(time))
     }
 
     /// Whether this request is known and waits for its answer.
-    pub(super) fn is_waiting(&self, session: &Session) -> bool {
-        let slot = self.run(session).and_then(|run| run.slots.get(&session.slot));
-        slot.is_some_and(|slot| slot.sequence == session.sequence && slot.ticket().is_some())
+    pub(super) fn is_waiting(&self, command_id: &CommandId) -> bool {
+        let slot = self.run(command_id).and_then(|run| run.slots.get(&command_id.slot));
+        slot.is_some_and(|slot| slot.sequence == command_id.sequence && slot.ticket().is_some())
     }
 
-    /// Returns the tickets that no session waits for any more, because their requests were given up or their members'
+    /// Returns the tickets that no command waits for any more, because their requests were given up or their members'
     /// runs ended.
     pub(super) fn abandoned(&mut self, now: LogTime) -> Vec<Index> {
         for run in self.runs.values_mut().filter(|run| run.expires.is_some_and(|at| at <= now)) {
@@ -270,8 +270,9 @@ impl Once {
         let released = std::mem::take(&mut self.released);
         let is_wanted = |ticket: &Index| {
             let waiting = self.waiting.get(ticket);
-            waiting
-                .is_some_and(|waiting| waiting.sessions.iter().any(|session| self.lasts_until(session, now)))
+            waiting.is_some_and(|waiting| {
+                waiting.commands.iter().any(|command_id| self.lasts_until(command_id, now))
+            })
         };
         released.into_iter().filter(|ticket| !is_wanted(ticket)).collect()
     }
@@ -289,30 +290,30 @@ impl Once {
 
     fn end_run(&mut self, member: MemberId, ended: &Run) {
         for (number, slot) in &ended.slots {
-            let session = Session { member, boots: ended.boots, slot: *number, sequence: slot.sequence };
-            self.stop_waiting(&session, slot);
+            let command_id = CommandId { member, boots: ended.boots, slot: *number, sequence: slot.sequence };
+            self.stop_waiting(&command_id, slot);
             self.released.extend(slot.ticket());
         }
     }
 
     /// The slot no longer waits for its ticket.
-    fn stop_waiting(&mut self, session: &Session, slot: &Slot) {
+    fn stop_waiting(&mut self, command_id: &CommandId, slot: &Slot) {
         if let Some(waiting) = slot.ticket().and_then(|ticket| self.waiting.get_mut(&ticket)) {
-            waiting.sessions.retain(|other| other != session);
+            waiting.commands.retain(|other| other != command_id);
         }
     }
 
-    fn run(&self, session: &Session) -> Option<&Run> {
-        self.runs.get(&session.member).filter(|run| run.boots == session.boots)
+    fn run(&self, command_id: &CommandId) -> Option<&Run> {
+        self.runs.get(&command_id.member).filter(|run| run.boots == command_id.boots)
     }
 
-    fn run_mut(&mut self, session: &Session) -> Option<&mut Run> {
-        self.runs.get_mut(&session.member).filter(|run| run.boots == session.boots)
+    fn run_mut(&mut self, command_id: &CommandId) -> Option<&mut Run> {
+        self.runs.get_mut(&command_id.member).filter(|run| run.boots == command_id.boots)
     }
 
-    fn slot_of(&mut self, session: &Session) -> Option<&mut Slot> {
-        let run = self.run_mut(session)?;
-        run.slots.get_mut(&session.slot).filter(|slot| slot.sequence == session.sequence)
+    fn slot_of(&mut self, command_id: &CommandId) -> Option<&mut Slot> {
+        let run = self.run_mut(command_id)?;
+        run.slots.get_mut(&command_id.slot).filter(|slot| slot.sequence == command_id.sequence)
     }
 
     pub(super) fn remove_expired_keys(&mut self, now: LogTime) {

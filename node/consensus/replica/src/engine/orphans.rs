@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quartet_raft::{Index, MemberId};
 
 use super::Engine;
-use super::envelope::{Envelope, Session};
+use super::envelope::{CommandId, Envelope};
 use super::group::{Group, PendingCommand, Requester};
 use super::requests::Requests;
 use crate::state_machine::{Absence, StateMachine};
@@ -82,17 +82,17 @@ impl<S: StateMachine> Group<S> {
         }
 
         let me = self.raft.id();
-        let absence = |session: &Session| {
-            if requests.is_own(*session) {
+        let absence = |command_id: &CommandId| {
+            if requests.is_own(*command_id) {
                 None
-            } else if session.member == me || suspicions.gone.contains(&session.member) {
+            } else if command_id.member == me || suspicions.gone.contains(&command_id.member) {
                 Some(Absence::Certain)
             } else {
-                (suspects_all || suspects.contains(&session.member)).then_some(Absence::Possible)
+                (suspects_all || suspects.contains(&command_id.member)).then_some(Absence::Possible)
             }
         };
-        let cancellation = |(ticket, sessions, is_keyed): (Index, &[Session], bool)| {
-            let least = sessions.iter().map(absence).min().flatten()?;
+        let cancellation = |(ticket, commands, is_keyed): (Index, &[CommandId], bool)| {
+            let least = commands.iter().map(absence).min().flatten()?;
             // A client with an idempotency key may retry through another member.
             self.machine.cancellation(ticket, if is_keyed { Absence::Possible } else { least })
         };
@@ -103,9 +103,9 @@ impl<S: StateMachine> Group<S> {
 
         self.orphans.cancelled_through = Index(self.raft.last().index.0 + commands.len() as u64);
         let pending = commands.into_iter().map(|command| {
-            let session = requests.unawaited_session();
-            let entry = Envelope { session, key: None, command }.encode();
-            PendingCommand { requester: Requester::Here { sequence: session.sequence }, session, entry }
+            let command_id = requests.unawaited_command_id();
+            let entry = Envelope { command_id, key: None, command }.encode();
+            PendingCommand { requester: Requester::Here { sequence: command_id.sequence }, command_id, entry }
         });
         self.commands.splice(..0, pending);
     }

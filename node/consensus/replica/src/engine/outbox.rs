@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quartet_raft::{MemberId, Position, SnapshotMeta, Term};
 
 use super::api::RequestId;
-use super::envelope::Session;
+use super::envelope::CommandId;
 use super::group::Requester;
 use super::once::Outcome;
 use super::reads::Read;
@@ -28,11 +28,11 @@ pub(super) struct Outbox {
     /// Sent only when `records` and all earlier ones are on disk.
     pub(super) send_durable: Vec<(MemberId, PeerMessage)>,
     /// Groups whose role, term or leader changed.
-    pub(super) stood: Vec<GroupId>,
+    pub(super) changed_groups: Vec<GroupId>,
     /// Commands that are now in this member's log, or are held back for a later proposal.
-    pub(super) proposed: Vec<Session>,
+    pub(super) proposed: Vec<CommandId>,
     /// Outcomes of applied commands, whichever member accepted them. `routing.rs` picks those that this member delivers.
-    pub(super) settled: Vec<(GroupId, Session, Outcome)>,
+    pub(super) settled: Vec<(GroupId, CommandId, Outcome)>,
     /// Answers that are ready for their requesters, and refusals of requests that were not executed.
     pub(super) replies: Vec<(Requester, Outcome)>,
     pub(super) reads: Vec<Read>,

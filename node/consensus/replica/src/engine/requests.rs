@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quartet_raft::{MemberId, Term};
 
 use super::api::{Request, RequestId};
-use super::envelope::{Envelope, Session};
+use super::envelope::{CommandId, Envelope};
 use super::once::Outcome;
 use crate::GroupId;
 use crate::wire::{Failure, Forwarded, Key, PeerMessage};
@@ -25,7 +25,7 @@ const RESEND_MAX: Duration = Duration::from_secs(3);
 /// Bits for the request number within a run. The higher bits contain the run number.
 const SEQUENCE_BITS: u32 = 40;
 
-/// Pending requests by sequence number, which is also used in forwards and sessions.
+/// Pending requests by sequence number, which is also used in forwards and command IDs.
 pub(super) struct Requests {
     member: MemberId,
     boots: u64,
@@ -37,7 +37,7 @@ pub(super) struct Requests {
     by_group: BTreeSet<(GroupId, u64)>,
     /// When each request must be checked next.
     timers: BTreeSet<(Duration, u64)>,
-    /// Each pending command has a slot for its session. Slots are used again, because the groups store an answer per slot.
+    /// Each pending command has a slot. Slots are used again, because the groups store an answer per slot.
     free_slots: BTreeSet<u32>,
     /// The number of slots, free or not.
     slots: u32,
@@ -63,13 +63,13 @@ struct Pending {
 }
 
 enum Content {
-    Execute { session: Session, entry: Bytes },
+    Execute { command_id: CommandId, entry: Bytes },
     Query { query: Bytes },
 }
 
 /// The next action for a request.
 pub(super) enum Step {
-    Propose { session: Session, entry: Bytes },
+    Propose { command_id: CommandId, entry: Bytes },
     Query { sequence: u64, query: Bytes },
     Forward { to: MemberId, message: PeerMessage },
     Wait,
@@ -143,21 +143,21 @@ impl Requests {
         Some(sequence)
     }
 
-    /// Puts a command into an envelope with a new session.
+    /// Puts a command into an envelope with a new ID.
     fn wrap_command(&mut self, sequence: u64, key: Option<Key>, command: Bytes) -> Content {
         let slot = self.free_slots.pop_first().unwrap_or_else(|| {
             self.slots += 1;
             self.slots - 1
         });
-        let session = Session { member: self.member, boots: self.boots, slot, sequence };
-        let entry = Envelope { session, key, command }.encode();
-        Content::Execute { session, entry }
+        let command_id = CommandId { member: self.member, boots: self.boots, slot, sequence };
+        let entry = Envelope { command_id, key, command }.encode();
+        Content::Execute { command_id, entry }
     }
 
-    /// A session for a command of this member itself, whose answer nobody waits for.
-    pub(super) fn unawaited_session(&mut self) -> Session {
+    /// An ID for a command of this member itself, whose answer nobody waits for.
+    pub(super) fn unawaited_command_id(&mut self) -> CommandId {
         let sequence = self.take_sequence();
-        Session { member: self.member, boots: self.boots, slot: u32::MAX, sequence }
+        CommandId { member: self.member, boots: self.boots, slot: u32::MAX, sequence }
     }
 
     fn take_sequence(&mut self) -> u64 {
@@ -189,9 +189,9 @@ impl Requests {
             Leader::Unknown => Step::Wait,
             Leader::Here(term) => match &pending.content {
                 Content::Execute { .. } if pending.proposed_in == Some(term) => Step::Wait,
-                Content::Execute { session, entry } => {
+                Content::Execute { command_id, entry } => {
                     pending.proposed_in = Some(term);
-                    Step::Propose { session: *session, entry: entry.clone() }
+                    Step::Propose { command_id: *command_id, entry: entry.clone() }
                 }
                 Content::Query { query } => Step::Query { sequence, query: query.clone() },
             },
@@ -221,15 +221,15 @@ impl Requests {
     }
 
     /// The command is now in this member's own log, or is held back for a later proposal.
-    pub(super) fn proposed(&mut self, session: Session) {
-        if let Some(pending) = self.pending.get_mut(&session.sequence) {
+    pub(super) fn proposed(&mut self, command_id: CommandId) {
+        if let Some(pending) = self.pending.get_mut(&command_id.sequence) {
             pending.logged = true;
         }
     }
 
-    /// Whether the session is from this run of this member. The clients of earlier runs are gone.
-    pub(super) fn is_own(&self, session: Session) -> bool {
-        session.member == self.member && session.boots == self.boots
+    /// Whether the command is from this run of this member. The clients of earlier runs are gone.
+    pub(super) fn is_own(&self, command_id: CommandId) -> bool {
+        command_id.member == self.member && command_id.boots == self.boots
     }
 
     /// Finishes a request with the outcome of any of its attempts.
@@ -303,8 +303,8 @@ impl Requests {
         for forward in &pending.forwards {
             self.forwards.remove(forward);
         }
-        if let Content::Execute { session, .. } = &pending.content {
-            self.free_slots.insert(session.slot);
+        if let Content::Execute { command_id, .. } = &pending.content {
+            self.free_slots.insert(command_id.slot);
         }
         Some(pending)
     }
@@ -494,11 +494,11 @@ mod tests {
         assert!(requests.finish(first, Ok(Bytes::new())).is_some());
         let second = begin(&mut requests, 2);
         assert!(second > first);
-        let Step::Propose { session, .. } = requests.route(Duration::ZERO, second, Leader::Here(Term(1)))
+        let Step::Propose { command_id, .. } = requests.route(Duration::ZERO, second, Leader::Here(Term(1)))
         else {
             panic!("the command was not proposed");
         };
-        assert_eq!((session.slot, session.sequence, session.boots), (0, second, 3));
+        assert_eq!((command_id.slot, command_id.sequence, command_id.boots), (0, second, 3));
     }
 
     #[test]

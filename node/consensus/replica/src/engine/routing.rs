@@ -39,7 +39,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Makes one attempt for a pending request: queues it if this member leads its group, or forwards it to the leader.
     pub(super) fn route(&mut self, now: Duration, sequence: u64) {
-        // The run number, which orders this member's sessions, must be on disk first.
+        // The run number, which orders this member's commands, must be on disk first.
         if self.synced == 0 {
             return;
         }
@@ -62,9 +62,9 @@ impl<S: StateMachine> Engine<S> {
 
         match self.requests.route(now, sequence, leader) {
             Step::Wait => {}
-            Step::Propose { session, entry } => {
+            Step::Propose { command_id, entry } => {
                 let group = group.id;
-                if let Err(failure) = self.submit(group, Requester::Here { sequence }, session, entry) {
+                if let Err(failure) = self.submit(group, Requester::Here { sequence }, command_id, entry) {
                     self.answers.extend(self.requests.refused(now, sequence, failure));
                 }
             }
@@ -94,9 +94,9 @@ impl<S: StateMachine> Engine<S> {
         match request {
             Forwarded::Query { query } => group.queries.push((requester, query)),
             Forwarded::Execute { entry } => match Envelope::decode(entry.clone()) {
-                Some(envelope) if envelope.session.member == from => {
+                Some(envelope) if envelope.command_id.member == from => {
                     let group = group.id;
-                    if let Err(failure) = self.submit(group, requester, envelope.session, entry) {
+                    if let Err(failure) = self.submit(group, requester, envelope.command_id, entry) {
                         self.outbox.send.push(refuse(failure));
                     }
                 }
@@ -113,21 +113,21 @@ impl<S: StateMachine> Engine<S> {
             self.deliver_settled();
             self.deliver_replies(now);
 
-            let changed_groups = std::mem::take(&mut self.outbox.stood);
+            let changed_groups = std::mem::take(&mut self.outbox.changed_groups);
             if changed_groups.is_empty() {
                 return;
             }
             for id in changed_groups {
-                self.stood.extend(self.groups.get(&id).map(|group| (id, group.raft.standing())));
+                self.new_standings.extend(self.groups.get(&id).map(|group| (id, group.raft.standing())));
                 self.route_again(now, id);
             }
         }
     }
 
     fn record_proposed(&mut self) {
-        for session in std::mem::take(&mut self.outbox.proposed) {
-            if self.requests.is_own(session) {
-                self.requests.proposed(session);
+        for command_id in std::mem::take(&mut self.outbox.proposed) {
+            if self.requests.is_own(command_id) {
+                self.requests.proposed(command_id);
             }
         }
     }
@@ -135,12 +135,12 @@ impl<S: StateMachine> Engine<S> {
     /// Every member has the outcomes of all applied commands. It passes on those of its own clients, and the leader also
     /// those of other members.
     fn deliver_settled(&mut self) {
-        for (group, session, outcome) in std::mem::take(&mut self.outbox.settled) {
+        for (group, command_id, outcome) in std::mem::take(&mut self.outbox.settled) {
             let Some(group) = self.groups.get(&group) else { continue };
-            let requester = if self.requests.is_own(session) {
-                Requester::Here { sequence: session.sequence }
+            let requester = if self.requests.is_own(command_id) {
+                Requester::Here { sequence: command_id.sequence }
             } else if group.leads() {
-                Requester::Peer { member: session.member, id: session.sequence }
+                Requester::Peer { member: command_id.member, id: command_id.sequence }
             } else {
                 continue;
             };

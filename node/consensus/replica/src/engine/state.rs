@@ -227,7 +227,7 @@ mod tests {
     use quartet_raft::LogTime;
 
     use super::*;
-    use crate::engine::envelope::{Envelope, Session};
+    use crate::engine::envelope::{CommandId, Envelope};
     use crate::generated::{self, bytes, damage, member, number, within};
     use crate::wire::Key;
     use crate::{Answer, At};
@@ -243,8 +243,8 @@ mod tests {
                     At { index: Index(index), time: LogTime(index) },
                     name.map(|name| Key { name, digest: [1; 16] }),
                 );
-                let session = Session { member, boots: 1, slot, sequence };
-                once.begin(at, &Envelope { session, key, command: Bytes::new() }, 10);
+                let command_id = CommandId { member, boots: 1, slot, sequence };
+                once.begin(at, &Envelope { command_id, key, command: Bytes::new() }, 10);
                 if let Some(body) = answer {
                     once.settle(at, at.index, &Answer { body, decided: true }, 1000);
                 }

@@ -172,14 +172,14 @@ impl<S: StateMachine> Loop<S> {
         let stop = self.driver.stop.clone();
         loop {
             // A member with a hanging disk still reads input, to refuse it immediately.
-            let room = self.driver.queue.size_bytes() < QUEUED_BYTES_MAX || self.disk_hangs();
+            let takes_input = self.driver.queue.size_bytes() < QUEUED_BYTES_MAX || self.disk_hangs();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 Ok(()) = self.driver.synced.changed() => self.process_synced(),
                 _ = ticks.tick() => self.tick(),
                 Some(read) = self.reads.1.recv() => self.handle(read),
-                input = self.driver.inputs.recv(), if room => match input {
+                input = self.driver.inputs.recv(), if takes_input => match input {
                     Some(input) => self.drain(input).await,
                     None => break,
                 },

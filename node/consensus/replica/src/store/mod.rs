@@ -36,7 +36,7 @@ pub struct Identity {
     pub cluster: Option<u128>,
     /// The number of Raft groups of the cluster. Never changes.
     pub groups: u16,
-    /// How often this incarnation has started. Orders the sessions of its clients.
+    /// How often this incarnation has started. Orders the commands of its clients.
     pub boots: u64,
     /// Set until all groups have their first snapshot in `cluster`.
     pub recovery: Option<Recovery>,

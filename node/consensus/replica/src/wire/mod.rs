@@ -95,7 +95,7 @@ impl PeerMessage {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Forwarded {
-    /// A command with its session, as it is stored in the log.
+    /// A command with its ID, as it is stored in the log.
     Execute {
         entry: Bytes,
     },

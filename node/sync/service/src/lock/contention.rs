@@ -15,12 +15,13 @@ const ENTRY_BYTES: usize = 64;
 
 impl Table {
     pub(super) fn contended(&self, owners: &[String]) -> Contended {
-        let mut room = Room(BYTES_MAX);
+        let mut bytes_left = BytesLeft(BYTES_MAX);
         let mut resources = Vec::new();
         if owners.is_empty() {
             let waited_for = self.resources.values().filter(|resource| !resource.queue.is_empty());
-            resources
-                .extend(waited_for.map_while(|resource| resource.contended(&BTreeSet::new(), &mut room)));
+            resources.extend(
+                waited_for.map_while(|resource| resource.contended(&BTreeSet::new(), &mut bytes_left)),
+            );
         } else {
             let owners: BTreeSet<&str> = owners.iter().map(String::as_str).collect();
             let names: BTreeSet<Name> =
@@ -29,15 +30,15 @@ impl Table {
                 .iter()
                 .filter_map(|name| self.resources.get(name))
                 .filter(|resource| resource.queue.iter().any(|place| owners.contains(&*place.owner)));
-            resources.extend(waited_for.map_while(|resource| resource.contended(&owners, &mut room)));
+            resources.extend(waited_for.map_while(|resource| resource.contended(&owners, &mut bytes_left)));
         }
         Contended { resources }
     }
 }
 
-struct Room(usize);
+struct BytesLeft(usize);
 
-impl Room {
+impl BytesLeft {
     /// False if the name does not fit.
     fn take(&mut self, name: &str) -> bool {
         let needs = name.len() + ENTRY_BYTES;
@@ -49,9 +50,9 @@ impl Room {
 
 impl Resource {
     /// None if it does not fit.
-    fn contended(&self, owners: &BTreeSet<&str>, room: &mut Room) -> Option<ContendedResource> {
+    fn contended(&self, owners: &BTreeSet<&str>, bytes_left: &mut BytesLeft) -> Option<ContendedResource> {
         let holder = |(owner, holder): (&Name, &super::resource::Holder)| {
-            room.take(owner).then(|| HeldBy { owner: owner.to_string(), token: holder.token })
+            bytes_left.take(owner).then(|| HeldBy { owner: owner.to_string(), token: holder.token })
         };
         let holders = self.holders.iter().map(holder).collect::<Option<_>>()?;
         // Readers wait for all writers ahead of them. The first two are enough: whatever blocks the first writer blocks
@@ -64,9 +65,9 @@ impl Resource {
         };
         let mut places = Vec::new();
         for place in self.queue.iter().filter(|place| is_relevant(place)) {
-            places.push(room.take(&place.owner).then(|| waiting_place(place))?);
+            places.push(bytes_left.take(&place.owner).then(|| waiting_place(place))?);
         }
-        room.take(&self.name).then(|| ContendedResource {
+        bytes_left.take(&self.name).then(|| ContendedResource {
             name: self.name.to_string(),
             mode: self.mode.into(),
             holders,

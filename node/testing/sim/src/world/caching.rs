@@ -115,8 +115,8 @@ impl World {
     }
 
     /// Must run before answers are handled: the runtime also reports changes of leaders first.
-    pub(super) fn update_cache_leaders(&mut self, ordinal: u16, stood: &[(GroupId, Standing)]) {
-        for (group, standing) in stood {
+    pub(super) fn update_cache_leaders(&mut self, ordinal: u16, standings: &[(GroupId, Standing)]) {
+        for (group, standing) in standings {
             let (partition, term) = (u32::from(group.0), standing.term.0);
             let leader =
                 standing.leader.filter(|_| standing.role != Role::Learner).map(|leader| (term, leader));

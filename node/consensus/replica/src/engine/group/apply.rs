@@ -36,8 +36,8 @@ impl<S: StateMachine> Group<S> {
 
         let lifetime_ms = u64::try_from(self.settings.key_lifetime.as_millis()).unwrap_or(u64::MAX);
         for (ticket, answer) in settled.0 {
-            for session in self.once.settle(at, ticket, &answer, lifetime_ms) {
-                out.settled.push((self.id, session, Ok(answer.body.clone())));
+            for command_id in self.once.settle(at, ticket, &answer, lifetime_ms) {
+                out.settled.push((self.id, command_id, Ok(answer.body.clone())));
             }
         }
     }
@@ -62,16 +62,16 @@ impl<S: StateMachine> Group<S> {
         }
 
         let begin = self.once.begin(at, &envelope, keys_max);
-        self.once.extend_session(&envelope.session, after(at.time, self.settings.session_timeout));
+        self.once.extend_session(&envelope.command_id, after(at.time, self.settings.session_timeout));
         match begin {
             Begin::Apply => self.machine.apply(at, &envelope.command, settled),
             known if self.settings.breaks(BrokenRule::ApplyAgain) => {
                 self.machine.apply(at, &envelope.command, settled);
                 if let Begin::Known(outcome) = known {
-                    out.settled.push((self.id, envelope.session, outcome));
+                    out.settled.push((self.id, envelope.command_id, outcome));
                 }
             }
-            Begin::Known(outcome) => out.settled.push((self.id, envelope.session, outcome)),
+            Begin::Known(outcome) => out.settled.push((self.id, envelope.command_id, outcome)),
             Begin::Pending | Begin::Stale => {}
         }
     }

@@ -23,7 +23,7 @@ impl<S: StateMachine> Group<S> {
         let is_held_back = self.orphans.takeover.is_some() || now < self.paused_until;
         if is_held_back {
             // The commands count as proposed, because they stay queued even if their requests time out.
-            out.proposed.extend(self.commands.iter().map(|command| command.session));
+            out.proposed.extend(self.commands.iter().map(|command| command.command_id));
             return;
         }
 
@@ -39,7 +39,7 @@ impl<S: StateMachine> Group<S> {
         match self.step(now, Input::Propose(proposals), out) {
             Ok(()) => {
                 self.proposed_time = time;
-                out.proposed.extend(commands.iter().map(|command| command.session));
+                out.proposed.extend(commands.iter().map(|command| command.command_id));
             }
             Err(refusal) => {
                 let failure = match refusal {
@@ -58,7 +58,7 @@ impl<S: StateMachine> Group<S> {
         let members = self.raft.configuration();
         let (commands, removed): (Vec<_>, Vec<_>) = std::mem::take(&mut self.commands)
             .into_iter()
-            .partition(|command| members.contains(command.session.member));
+            .partition(|command| members.contains(command.command_id.member));
 
         out.replies.extend(removed.into_iter().map(|command| (command.requester, Err(Failure::NotMember))));
         commands
@@ -75,12 +75,12 @@ impl<S: StateMachine> Group<S> {
         let soon = after(time, self.settings.session_timeout * 3 / 4);
         let mut resent = BTreeSet::new();
         let (waiting, commands): (Vec<_>, Vec<_>) = commands.into_iter().partition(|command| {
-            let session = &command.session;
-            self.once.is_waiting(session)
-                && (self.once.lasts_until(session, soon) || !resent.insert(session.member))
+            let command_id = &command.command_id;
+            self.once.is_waiting(command_id)
+                && (self.once.lasts_until(command_id, soon) || !resent.insert(command_id.member))
         });
 
-        out.proposed.extend(waiting.iter().map(|command| command.session));
+        out.proposed.extend(waiting.iter().map(|command| command.command_id));
         commands
     }
 }

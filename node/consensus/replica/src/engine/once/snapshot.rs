@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
 
 use super::{KeyState, Once, Outcome, Progress, Run, Slot, key_bytes};
-use crate::engine::envelope::{Session, decode_member, encode_member};
+use crate::engine::envelope::{CommandId, decode_member, encode_member};
 use crate::state_machine::CorruptSnapshot;
 use crate::wire::Failure;
 
@@ -42,11 +42,11 @@ impl Once {
 
             let mut slots = BTreeMap::new();
             for slot in sessions.slots {
-                let session =
-                    Session { member, boots: sessions.boots, slot: slot.number, sequence: slot.sequence };
+                let command_id =
+                    CommandId { member, boots: sessions.boots, slot: slot.number, sequence: slot.sequence };
                 let progress = decode_progress(&slot).ok_or_else(|| corrupt("invalid failure"))?;
                 if let Progress::Pending(ticket) = progress {
-                    once.waiting.entry(ticket).or_default().sessions.push(session);
+                    once.waiting.entry(ticket).or_default().commands.push(command_id);
                 }
                 slots.insert(slot.number, Slot { sequence: slot.sequence, progress });
             }

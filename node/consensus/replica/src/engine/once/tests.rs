@@ -24,8 +24,8 @@ fn at_time(index: u64, time_ms: u64) -> At {
 }
 
 fn from(ordinal: u16, slot: u32, sequence: u64) -> Envelope {
-    let session = Session { member: member(ordinal), boots: 1, slot, sequence };
-    Envelope { session, key: None, command: Bytes::new() }
+    let command_id = CommandId { member: member(ordinal), boots: 1, slot, sequence };
+    Envelope { command_id, key: None, command: Bytes::new() }
 }
 
 impl Envelope {
@@ -35,7 +35,7 @@ impl Envelope {
     }
 
     fn in_run(mut self, boots: u64) -> Self {
-        self.session.boots = boots;
+        self.command_id.boots = boots;
         self
     }
 }
@@ -54,7 +54,7 @@ fn a_repeated_request_gets_the_first_answer() {
     let command = from(0, 0, 1);
     assert_eq!(once.begin(at(1), &command, KEYS_MAX), Begin::Apply);
     assert_eq!(once.begin(at(2), &command, KEYS_MAX), Begin::Pending);
-    assert_eq!(once.settle(at(3), Index(1), &answer("done"), LIFETIME_MS), vec![command.session]);
+    assert_eq!(once.settle(at(3), Index(1), &answer("done"), LIFETIME_MS), vec![command.command_id]);
     assert_eq!(once.begin(at(4), &command, KEYS_MAX), known("done"));
 }
 
@@ -89,8 +89,8 @@ fn a_key_returns_the_first_answer_in_any_session() {
     let mut once = once();
     assert_eq!(once.begin(at(1), &from(0, 0, 1).keyed("k", 1), KEYS_MAX), Begin::Apply);
     assert_eq!(once.begin(at(2), &from(1, 0, 1).keyed("k", 1), KEYS_MAX), Begin::Pending);
-    let sessions = once.settle(at(3), Index(1), &answer("done"), LIFETIME_MS);
-    assert_eq!(sessions, vec![from(0, 0, 1).session, from(1, 0, 1).session]);
+    let commands = once.settle(at(3), Index(1), &answer("done"), LIFETIME_MS);
+    assert_eq!(commands, vec![from(0, 0, 1).command_id, from(1, 0, 1).command_id]);
     assert_eq!(once.begin(at(4), &from(1, 1, 2).keyed("k", 1), KEYS_MAX), known("done"));
 }
 
@@ -128,8 +128,8 @@ fn a_ticket_is_abandoned_when_the_last_member_waiting_for_it_expires() {
     for (index, command) in (1..).zip(&commands) {
         once.begin(at(index), command, KEYS_MAX);
         once.extend_session(
-            &command.session,
-            LogTime(if command.session.member == member(0) { 100 } else { 200 }),
+            &command.command_id,
+            LogTime(if command.command_id.member == member(0) { 100 } else { 200 }),
         );
     }
     once.settle(at(5), Index(4), &answer("done"), LIFETIME_MS);
@@ -146,7 +146,7 @@ fn a_new_request_abandons_the_previous_one_of_its_slot_unless_it_has_a_key() {
     let mut once = once();
     for (index, command) in (1..).zip([from(0, 0, 1), from(0, 1, 2).keyed("k", 1)]) {
         once.begin(at(index), &command, KEYS_MAX);
-        once.extend_session(&command.session, LogTime(1000));
+        once.extend_session(&command.command_id, LogTime(1000));
     }
     assert_eq!(once.abandoned(LogTime(2)), []);
     once.begin(at(3), &from(0, 0, 3), KEYS_MAX);
@@ -159,7 +159,7 @@ fn a_restart_or_removal_of_a_member_abandons_its_tickets() {
     let mut once = once();
     for (index, command) in (1..).zip([from(0, 0, 1), from(1, 0, 1)]) {
         once.begin(at(index), &command, KEYS_MAX);
-        once.extend_session(&command.session, LogTime(1000));
+        once.extend_session(&command.command_id, LogTime(1000));
     }
     assert_eq!(once.begin(at(3), &from(0, 0, 2).in_run(2), KEYS_MAX), Begin::Apply);
     assert_eq!(once.abandoned(LogTime(3)), [Index(1)]);
@@ -185,8 +185,8 @@ fn a_snapshot_contains_pending_and_settled_commands() {
     let mut after = Once::decode(OnceWire::decode(&*before.encode().encode_to_vec()).unwrap()).unwrap();
     assert_eq!(after.begin(at(3), &from(0, 0, 1).keyed("done", 1), KEYS_MAX), known("first"));
     assert_eq!(after.begin(at(4), &from(1, 0, 1).keyed("pending", 2), KEYS_MAX), Begin::Pending);
-    let sessions = after.settle(at(5), Index(2), &answer("late"), LIFETIME_MS);
-    assert_eq!(sessions, vec![from(0, 1, 2).session, from(1, 0, 1).session]);
+    let commands = after.settle(at(5), Index(2), &answer("late"), LIFETIME_MS);
+    assert_eq!(commands, vec![from(0, 1, 2).command_id, from(1, 0, 1).command_id]);
     assert_eq!(after.encode().encode_to_vec(), {
         before.begin(at(3), &from(0, 0, 1).keyed("done", 1), KEYS_MAX);
         before.begin(at(4), &from(1, 0, 1).keyed("pending", 2), KEYS_MAX);

@@ -18,10 +18,10 @@ impl Leadership {
     /// Returns the request if it needs no job.
     pub(super) fn start_job(&mut self, step: &mut Step, request: Request) -> Option<Request> {
         let stored = step.values.get(step.now, self.partition, &request.key);
-        let (is_stored, is_copy) = (stored.is_some(), stored.is_some_and(|stored| stored.revision > 0));
+        let (is_stored, is_in_log) = (stored.is_some(), stored.is_some_and(|stored| stored.revision > 0));
         let must_load = !is_stored && step.values.is_durable(self.partition, &request.key);
         let needs_log =
-            |write: &Write| is_copy || (write.value.is_some() && step.values.is_declared(&request.key));
+            |write: &Write| is_in_log || (write.value.is_some() && step.values.is_declared(&request.key));
         let needs_job = must_load || request.is_update || request.write.as_ref().is_some_and(needs_log);
         let once = request.write.as_ref().and_then(|write| write.once.as_deref());
         let keys = &mut self.idempotency_keys;
@@ -42,7 +42,7 @@ impl Leadership {
             entry.holders.clear();
         }
         let mut followers = Vec::new();
-        if is_copy && !entry.is_locked {
+        if is_in_log && !entry.is_locked {
             // All waiting requests are concurrent, so writes may pass reads.
             let may_follow = |next: &Request| {
                 next.write.as_ref().is_some_and(|write| write.once.is_none())

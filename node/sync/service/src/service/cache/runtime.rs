@@ -7,10 +7,10 @@
 //! # The path of a request
 //!
 //! 1. **Request.** [`Runtime::request_all`] passes it to the `Cache`, and waits for its outcome. A read ends here if this
-//!    member has a valid copy. [`Runtime::hit`] is a shortcut for that case.
+//!    member has a valid line. [`Runtime::hit`] is a shortcut for that case.
 //! 2. **Message.** The `Cache` leaves the effect `Send`: [`effects`]. The message travels to the home, whose runtime passes
 //!    it to its own `Cache`: [`messages`]. If this member is the home, the `Cache` skips this step.
-//! 3. **Job.** Before a write, the home has the other members' copies deleted. Its `Cache` does plain reads and writes in
+//! 3. **Job.** Before a write, the home has the other members' lines deleted. Its `Cache` does plain reads and writes in
 //!    memory by itself, and continues with step 8. For an update, or a request that needs the log, it leaves the effect
 //!    `Run` with a job: [`jobs`]. Other requests for the key wait until the job is finished.
 //! 4. **Draft.** The job's program runs on a draft of the key: [`draft`]. A value that the home's memory lacks is first
@@ -31,8 +31,8 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | home | the leader of a key's partition; it has the value, and knows who has a copy |
-//! | copy, line | a value on a member that has asked for it, valid as long as its lease |
+//! | home | the leader of a key's partition; it has the value, and knows who has a line |
+//! | line | a value on a member that has asked for it, valid as long as its lease |
 //! | update | a request that reads and changes a value in one step at its home, such as `INCR` |
 //! | program | the Redis commands of an update for one key, which the `Cache` carries as bytes |
 //! | run | a list of commands for several keys of one partition |
@@ -86,7 +86,7 @@ use super::clock;
 use crate::partition::{Gauges, STRUCTURE_LEVEL};
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
-use room::Room;
+use room::DurableRoom;
 
 /// Enough for an election and for the expiry of leases from the previous home.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -132,7 +132,7 @@ pub(in crate::service) struct Runtime(Arc<Inner>);
 struct Inner {
     shell: Shell,
     limits: Limits,
-    room: Room,
+    room: DurableRoom,
     declared: DeclaredKeys,
     state: Mutex<State>,
     log: Arc<Log>,
@@ -180,7 +180,7 @@ impl Runtime {
         let inner = Arc::new(Inner {
             shell,
             limits,
-            room: Room::new(state_bytes_max),
+            room: DurableRoom::new(state_bytes_max),
             declared,
             state: Mutex::new(state),
             log,

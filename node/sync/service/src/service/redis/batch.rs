@@ -18,7 +18,7 @@ use quartet_redis::command::{Combine, Command, Kind, Step};
 use quartet_redis::operation::check_size;
 use quartet_redis::{REPLY_BYTES_MAX, Reply, key};
 
-use super::cache::{Attempt, Work, attempt, fetch_copies, full, is_interruption, is_read, skipped};
+use super::cache::{Attempt, Work, attempt, fetch_lines, full, is_interruption, is_read, skipped};
 use super::memory::Memory;
 use super::scripts::{Call, Scripts};
 use super::{database, multi_key};
@@ -67,7 +67,7 @@ struct OpenKey {
     /// Its position among the keys that are executed together.
     at: usize,
     /// The memory for its replies, in bytes.
-    room: usize,
+    reply_bytes_max: usize,
 }
 
 impl<'a> Batch<'a> {
@@ -187,7 +187,7 @@ impl<'a> Batch<'a> {
             let reads_several_keys = chunk.len() > 1 && chunk.iter().all(KeySteps::only_reads);
             if reads_several_keys && self.failure.is_none() {
                 let names = chunk.iter().map(|key| key.name.as_str()).collect();
-                fetch_copies(self.service, names, self.memory.share).await;
+                fetch_lines(self.service, names, self.memory.share).await;
             }
 
             let at_once = if self.is_transaction || reads_several_keys { 1 } else { KEYS_AT_ONCE };
@@ -204,20 +204,21 @@ impl<'a> Batch<'a> {
     /// A later round sends it again, with memory for them.
     async fn execute_together(&mut self, keys: &[KeySteps], locked: Option<&LockedKeys>) -> Vec<Vec<Reply>> {
         let has_plenty = self.memory.try_hold(keys.len() * SMALL_BYTES);
-        let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
-        let mut open: VecDeque<_> = (0..keys.len()).map(|at| OpenKey { at, room }).collect();
+        let reply_bytes_max = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
+        let mut open: VecDeque<_> = (0..keys.len()).map(|at| OpenKey { at, reply_bytes_max }).collect();
         let mut replies = vec![Vec::new(); keys.len()];
 
         while !open.is_empty() {
             let round = take_round(&mut open);
             if self.failure.is_none() {
-                let bytes: usize = round.iter().map(|key| key.room).sum();
+                let bytes: usize = round.iter().map(|key| key.reply_bytes_max).sum();
                 self.failure = self.memory.hold(bytes).await.err().map(Reply::from);
             }
 
             let attempts = match &self.failure {
                 None => {
-                    let works: Vec<_> = round.iter().map(|key| keys[key.at].work(key.room, locked)).collect();
+                    let works: Vec<_> =
+                        round.iter().map(|key| keys[key.at].work(key.reply_bytes_max, locked)).collect();
                     attempt(self.service, &works, self.may_fill).await
                 }
                 Some(error) => round.iter().map(|_| Err(error.clone())).collect(),
@@ -230,7 +231,9 @@ impl<'a> Batch<'a> {
                             replies[at].push(self.keep(reply).await);
                         }
                     }
-                    Ok(Attempt::TooLarge(bytes)) => open.push_back(OpenKey { at, room: with_margin(bytes) }),
+                    Ok(Attempt::TooLarge(bytes)) => {
+                        open.push_back(OpenKey { at, reply_bytes_max: with_margin(bytes) })
+                    }
                     Err(error) => {
                         let stops_later_keys = self.is_transaction || is_interruption(&error);
                         if stops_later_keys {
@@ -273,17 +276,17 @@ impl KeySteps {
         self.steps.iter().all(is_read)
     }
 
-    fn work<'a>(&'a self, room: usize, locked: Option<&'a LockedKeys>) -> Work<'a> {
-        Work { name: &self.name, steps: &self.steps, room, locked }
+    fn work<'a>(&'a self, reply_bytes_max: usize, locked: Option<&'a LockedKeys>) -> Work<'a> {
+        Work { name: &self.name, steps: &self.steps, reply_bytes_max, locked }
     }
 }
 
-/// Takes the first keys, until their room reaches [`REPLY_BYTES_MAX`].
+/// Takes the first keys, until the limits of their replies reach [`REPLY_BYTES_MAX`].
 fn take_round(open: &mut VecDeque<OpenKey>) -> Vec<OpenKey> {
     let mut round = Vec::new();
     let mut bytes = 0;
     while let Some(key) = open.pop_front_if(|_| bytes < REPLY_BYTES_MAX) {
-        bytes += key.room;
+        bytes += key.reply_bytes_max;
         round.push(key);
     }
     round

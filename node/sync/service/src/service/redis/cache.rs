@@ -2,8 +2,8 @@
 //!
 //! A command passes this file from the top. For each key, [`attempt`] does this:
 //!
-//! 1. `Work::access` chooses the request: a plain write, a read of a copy, or a program that the key's home runs.
-//! 2. The cache's runtime answers the request, from a copy on this member or from the home.
+//! 1. `Work::access` chooses the request: a plain write, a read of a line, or a program that the key's home runs.
+//! 2. The cache's runtime answers the request, from a line on this member or from the home.
 //! 3. `Work::complete_read` asks the home again in the rare case that a read is not answered yet.
 //! 4. `Work::conclude` turns the outcome into one reply for each step.
 //!
@@ -27,9 +27,9 @@ use crate::service::Service;
 use crate::service::cache::{Access, LockedKeys, Request};
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
 
-/// After this time, reads no longer wait for copies of later keys.
+/// After this time, reads no longer wait for lines of later keys.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
-/// Reads that need a copy of a large value. For other reads, it stays at its home.
+/// Reads that need a line of a large value. For other reads, it stays at its home.
 const WHOLE_READS: [&str; 7] = ["get", "getrange", "hgetall", "hkeys", "hvals", "hscan", "smembers"];
 
 const LARGE_KEYS_MAX: usize = 1024;
@@ -42,14 +42,14 @@ pub(super) struct Work<'a> {
     pub(super) name: &'a str,
     pub(super) steps: &'a [Step],
     /// The memory for the replies, in bytes.
-    pub(super) room: usize,
+    pub(super) reply_bytes_max: usize,
     pub(super) locked: Option<&'a LockedKeys>,
 }
 
 pub(super) enum Attempt {
     /// One reply for each step.
     Done(Vec<Reply>),
-    /// The answer has so many bytes, which is more than its room. The steps had no effect.
+    /// The answer has so many bytes, which is more than its limit. The steps had no effect.
     TooLarge(u64),
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn attempt(
 }
 
 impl Work<'_> {
-    /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a copy. All else is a program.
+    /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a line. All else is a program.
     fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
         if let Some(locked) = self.locked {
             return locked.update(self.program(may_fill));
@@ -95,22 +95,22 @@ impl Work<'_> {
         match self.steps.first().and_then(|step| step.simple(now_ms)) {
             Some(Simple::Set { value, ttl_ms }) if is_one_step => write(Some(value), ttl_ms),
             Some(Simple::Delete) if is_one_step => write(None, None),
-            Some(Simple::Read) if self.steps[1..].iter().all(is_read) && self.is_worth_a_copy(service) => {
-                Access::Read(self.room)
+            Some(Simple::Read) if self.steps[1..].iter().all(is_read) && self.is_worth_a_line(service) => {
+                Access::Read(self.reply_bytes_max)
             }
             _ => Access::Update(self.program(may_fill)),
         }
     }
 
-    /// Whether reads should use a copy of the value, and not run at its home.
-    fn is_worth_a_copy(&self, service: &Service) -> bool {
-        let expects_small_value = self.room <= SMALL_BYTES;
+    /// Whether reads should use a line of the value, and not run at its home.
+    fn is_worth_a_line(&self, service: &Service) -> bool {
+        let expects_small_value = self.reply_bytes_max <= SMALL_BYTES;
         let reads_whole_value = |step: &Step| WHOLE_READS.iter().any(|name| step.is(name));
         let is_large_collection = || self.needs_pairs() && service.redis.large().contains(self.name);
         (expects_small_value || self.steps.iter().any(reads_whole_value)) && !is_large_collection()
     }
 
-    /// Whether a step needs the content of a collection. The copy of a large one has only its head.
+    /// Whether a step needs the content of a collection. The line of a large one has only its head.
     fn needs_pairs(&self) -> bool {
         self.steps.iter().any(Step::is_for_collection)
     }
@@ -118,7 +118,7 @@ impl Work<'_> {
     /// The steps, encoded for the home of the key.
     fn program(&self, may_fill: bool) -> Bytes {
         let steps = self.steps.to_vec();
-        let reply_bytes_max = Some(self.room as u64);
+        let reply_bytes_max = Some(self.reply_bytes_max as u64);
         Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec().into()
     }
 
@@ -145,7 +145,7 @@ impl Work<'_> {
     /// Turns the outcome of a read, a plain write or a program into replies.
     fn conclude(&self, service: &Service, outcome: Outcome) -> Result<Attempt, Reply> {
         match outcome {
-            Outcome::Found(_) | Outcome::Missing => Ok(self.answer_from_copy(value(service, outcome)?)),
+            Outcome::Found(_) | Outcome::Missing => Ok(self.answer_from_line(value(service, outcome)?)),
             Outcome::Written { existed, .. } if self.steps.iter().all(|step| step.is("del")) => {
                 Ok(Attempt::Done(vec![Reply::Integer(existed.into())]))
             }
@@ -159,9 +159,9 @@ impl Work<'_> {
         }
     }
 
-    /// Runs the reads on this member. `copy` is None if the key does not exist.
-    fn answer_from_copy(&self, copy: Option<Bytes>) -> Attempt {
-        let mut slot = Slot { value: copy, ..Slot::default() };
+    /// Runs the reads on this member. `line` is None if the key does not exist.
+    fn answer_from_line(&self, line: Option<Bytes>) -> Attempt {
+        let mut slot = Slot { value: line, ..Slot::default() };
         let mut bytes: usize = 0;
         let mut replies = Vec::with_capacity(self.steps.len());
         for step in self.steps {
@@ -171,11 +171,15 @@ impl Work<'_> {
         }
 
         let needed_bytes = bytes.min(REPLY_BYTES_MAX);
-        if needed_bytes > self.room { Attempt::TooLarge(needed_bytes as u64) } else { Attempt::Done(replies) }
+        if needed_bytes > self.reply_bytes_max {
+            Attempt::TooLarge(needed_bytes as u64)
+        } else {
+            Attempt::Done(replies)
+        }
     }
 }
 
-/// The home answers a program with its replies, or with their size if they exceed the room.
+/// The home answers a program with its replies, or with their size if they exceed the limit.
 fn decode_answer(answer: Bytes) -> Result<Attempt, Reply> {
     if let Ok(Oversize { reply_bytes: bytes @ 1.. }) = Oversize::decode(&*answer) {
         return Ok(Attempt::TooLarge(bytes));
@@ -194,12 +198,12 @@ pub(super) fn value(service: &Service, outcome: Outcome) -> Result<Option<Bytes>
     }
 }
 
-/// Whether a copy of the key can answer the step.
+/// Whether a line of the key can answer the step.
 pub(super) fn is_read(step: &Step) -> bool {
     step.simple(0) == Some(Simple::Read)
 }
 
-/// Keys that were large collections a moment ago. Their reads go to the home at once, without asking for a copy.
+/// Keys that were large collections a moment ago. Their reads go to the home at once, without asking for a line.
 #[derive(Default)]
 pub(super) struct LargeKeys(HashMap<String, Instant>);
 
@@ -216,9 +220,9 @@ impl LargeKeys {
     }
 }
 
-/// Fetches copies of several keys together, so that reading them one after the other is fast. The answers themselves
+/// Fetches lines of several keys together, so that reading them one after the other is fast. The answers themselves
 /// are not used, because the homes give them in any order. False if there is no memory for them.
-pub(super) async fn fetch_copies(service: &Service, mut names: Vec<&str>, share: &mut Share) -> bool {
+pub(super) async fn fetch_lines(service: &Service, mut names: Vec<&str>, share: &mut Share) -> bool {
     names.dedup();
     if names.len() <= 1 {
         return true;

@@ -9,9 +9,9 @@
 //! 3. [`batch`] splits the command into steps, and groups them by key.
 //! 4. [`cache`] turns each group into one request: a read, a plain write, or a program.
 //! 5. `Runtime::request_all`, in `service/cache/runtime`, passes the request to the protocol in `quartet-cache`, and
-//!    waits. A copy on this member answers a read at once. Any other request goes to the home, which can be this member.
+//!    waits. A line on this member answers a read at once. Any other request goes to the home, which can be this member.
 //! 6. The home answers reads and plain writes of evictable keys from its memory. For a program or a durable key, its
-//!    runtime runs a job. A write takes effect only after the other members have lost their copies, and a write of a
+//!    runtime runs a job. A write takes effect only after the other members have lost their lines, and a write of a
 //!    durable key only when it is in the partition's log.
 //! 7. The outcome returns the same way. [`cache`] turns it into a reply for each step, and [`batch`] combines these into
 //!    the command's reply. [`connection`] sends it, together with the replies to the requests that arrived with it.
@@ -29,7 +29,7 @@
 //! | transaction | a MULTI with keys, `RENAME`, `MSETNX` | 3, and 4 if it has several keys | the commands are isolated from other clients: [`transaction`] |
 //!
 //! So an `INCR` usually takes the pipeline, and continues at stage 4 as a program. Several `GET`s are answered as hits up
-//! to the first one that is no hit. That one and the rest join the pipeline, which fetches the missing copies together and
+//! to the first one that is no hit. That one and the rest join the pipeline, which fetches the missing lines together and
 //! then tries them as hits again. Only a `GET` that is still no hit goes to stage 4 or into a run.
 //!
 //! # Terms
@@ -43,10 +43,9 @@
 //! | run | steps for several keys of one partition, which the home executes in order |
 //! | job | a request that the protocol hands to the home's runtime: a program, a run, or access to a durable key |
 //! | home | the member that leads a key's partition, and stores the key |
-//! | copy | a key's value on another member, valid until its lease ends or the home takes it back |
+//! | line | a key's value on another member, valid until its lease ends or the home takes it back |
 //! | fill | a `GET` that misses, a `SET NX`, and another `GET`: the client caches a value, and takes no lock |
 //! | share | a connection's part of the member's memory for requests and replies |
-//! | room | in [`cache::Work`] and [`batch`], the memory for a key's replies; in an `OOM` from the home, usually the space for durable keys |
 //! | interruption | the cluster has failed to run a command, or its outcome is unknown; the commands sent behind it are skipped |
 //!
 //! # The other modules

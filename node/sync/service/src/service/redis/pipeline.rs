@@ -1,7 +1,7 @@
 //! Collects small commands of one connection that can wait for other members together, without changing their order.
 //!
 //! Neighboring commands for one key form a *group*, which can travel as one program. Neighboring groups for one partition
-//! travel as one [run](super::run), and messages as one list. For reads of several keys, the copies are fetched together,
+//! travel as one [run](super::run), and messages as one list. For reads of several keys, the lines are fetched together,
 //! and then read in order. This file only forms the groups. `connection/pipelined.rs` sends them.
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ const GROUP_BYTES_MAX: usize = 32 << 10;
 pub(super) enum Class {
     /// A command of no other class, such as `SET` or `INCR`. It need not be a plain write.
     Plain,
-    /// A command that a copy of the key can answer.
+    /// A command that a line of the key can answer.
     Reading,
     /// `SET NX`, `SETNX` and `HSETNX`.
     Conditional,

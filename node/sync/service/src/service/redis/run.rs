@@ -22,8 +22,8 @@ pub(super) fn at_start(service: &Service, groups: &[Group]) -> Option<(u32, usiz
     let [first, second, ..] = groups else { return None };
     let partition = first.partition.filter(|_| first.partition == second.partition)?;
 
-    let has_copy = || service.cache.hit(&first.name).is_some_and(|value| !is_head(&value));
-    if !service.cache.supports_structures(partition) || (first.class == Class::Reading && has_copy()) {
+    let has_line = || service.cache.hit(&first.name).is_some_and(|value| !is_head(&value));
+    if !service.cache.supports_structures(partition) || (first.class == Class::Reading && has_line()) {
         return None;
     }
     Some((partition, groups.iter().take_while(|group| group.partition == first.partition).count()))

@@ -138,7 +138,7 @@ impl Scripts {
         source: &Bytes,
         arguments: &[Bytes],
     ) -> Result<Reply, Reply> {
-        let mut room = SMALL_BYTES;
+        let mut reply_bytes_max = SMALL_BYTES;
         loop {
             let source = source.clone();
             let arguments = arguments.to_vec();
@@ -147,12 +147,12 @@ impl Scripts {
             let reply = reply.await.ok_or_else(unavailable)?;
 
             let bytes = reply.size_bytes();
-            if bytes <= room || memory.try_hold(bytes) {
+            if bytes <= reply_bytes_max || memory.try_hold(bytes) {
                 return Ok(reply);
             }
             drop(reply);
-            room = with_margin(bytes as u64);
-            memory.hold(room).await?;
+            reply_bytes_max = with_margin(bytes as u64);
+            memory.hold(reply_bytes_max).await?;
         }
     }
 

@@ -179,7 +179,7 @@ impl Share {
     }
 }
 
-/// The room to ask with after an answer had `bytes`. It may grow meanwhile.
+/// The limit to ask with after an answer had `bytes`. It may grow meanwhile.
 pub(super) fn with_margin(bytes: u64) -> usize {
     u32::try_from(bytes.saturating_add(bytes / 16)).unwrap_or(u32::MAX) as usize
 }

@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// How long a partition counts as full after a key did not fit.
 const WARN_FOR: Duration = Duration::from_mins(2);
 
-pub(super) struct Room {
+pub(super) struct DurableRoom {
     /// The memory for the state of all partitions.
     state_bytes_max: u64,
     /// The member's capacity, which also depends on its volume.
@@ -31,7 +31,7 @@ pub(super) struct Room {
     last_full: Mutex<Option<(u32, Duration)>>,
 }
 
-impl Room {
+impl DurableRoom {
     pub(super) fn new(state_bytes_max: u64) -> Self {
         Self { state_bytes_max, capacity_bytes: state_bytes_max.into(), last_full: Mutex::default() }
     }

@@ -1,6 +1,6 @@
 //! Lists or counts the keys of a partition at its home, for commands such as `SCAN`.
 //!
-//! The keys are in three places: the log, the home's memory, and copies that the home has *lent* to members.
+//! The keys are in three places: the log, the home's memory, and lines that the home has *lent* to members.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use super::{Connection, REQUEST_COPIES};
 use crate::service::Service;
-use crate::service::redis::cache::{Attempt, Work, attempt, fetch_copies, full, is_interruption, skipped};
+use crate::service::redis::cache::{Attempt, Work, attempt, fetch_lines, full, is_interruption, skipped};
 use crate::service::redis::pipeline::{self, Class, GROUP_STEPS_MAX, Group};
 use crate::service::redis::run;
 use crate::service::transit::SMALL_BYTES;
 
-/// How many copies are fetched together. The second number applies if there is no memory for the first.
+/// How many lines are fetched together. The second number applies if there is no memory for the first.
 const FETCHED_KEYS: [usize; 2] = [256, 64];
 /// The memory that a group of a run needs at its home.
 const RUN_GROUP_BYTES: usize = 2 << 10;
@@ -49,7 +49,7 @@ impl Connection {
     }
 
     /// Each turn executes one or more groups from the front in the fastest way: as hits, as a run, or one group alone.
-    /// The copies for reads are fetched first, so that GETs become hits.
+    /// The lines for reads are fetched first, so that GETs become hits.
     async fn send_groups(&mut self, service: &Service, mut groups: Vec<Group>) -> io::Result<()> {
         // All three are positions in `groups`.
         let mut next = 0;
@@ -82,14 +82,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Fetches the copies for the reads at the start. Returns for how many groups.
+    /// Fetches the lines for the reads at the start. Returns for how many groups.
     async fn fetch_reads(&mut self, service: &Service, groups: &[Group]) -> usize {
         let mut count = 0;
         for count_max in FETCHED_KEYS {
             let reads = groups.iter().take(count_max).take_while(|group| group.class == Class::Reading);
             let names: Vec<_> = reads.map(|group| group.name.as_str()).collect();
             count = names.len();
-            if fetch_copies(service, names, &mut self.share).await {
+            if fetch_lines(service, names, &mut self.share).await {
                 break;
             }
         }
@@ -178,7 +178,7 @@ async fn execute_group(service: &Service, class: Class, name: &str, steps: Vec<S
     let result = if class == Class::Publishing {
         service.channels.execute(steps.clone()).await.map(Attempt::Done)
     } else {
-        let works = [Work { name, steps: &steps, room: SMALL_BYTES, locked: None }];
+        let works = [Work { name, steps: &steps, reply_bytes_max: SMALL_BYTES, locked: None }];
         attempt(service, &works, false).await.pop().unwrap_or_else(|| Err(Reply::unknown()))
     };
 

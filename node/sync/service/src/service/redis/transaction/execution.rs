@@ -64,12 +64,12 @@ impl Transaction<'_> {
         let name = self.key(0).name.clone();
         let steps: Vec<_> = items.iter().map(|item| item.action.step.clone()).collect();
 
-        let mut room = SMALL_BYTES;
+        let mut reply_bytes_max = SMALL_BYTES;
         loop {
-            self.memory.hold(room).await?;
-            let works = [Work { name: &name, steps: &steps, room, locked: None }];
+            self.memory.hold(reply_bytes_max).await?;
+            let works = [Work { name: &name, steps: &steps, reply_bytes_max, locked: None }];
             match attempt(self.service, &works, false).await.pop().ok_or_else(Reply::unknown)?? {
-                Attempt::TooLarge(bytes) => room = with_margin(bytes),
+                Attempt::TooLarge(bytes) => reply_bytes_max = with_margin(bytes),
                 Attempt::Done(replies) => {
                     return self.keep(items, replies).await.map_err(|_| Reply::unknown());
                 }
@@ -212,9 +212,9 @@ impl Transaction<'_> {
         for (part, report) in parts.iter().zip(first_reports) {
             let mut report = report?;
             while report.oversize_bytes > 0 {
-                let room = with_margin(report.oversize_bytes);
-                self.memory.hold(room).await?;
-                report = self.request(part, mode, room, locked).await?;
+                let reply_bytes_max = with_margin(report.oversize_bytes);
+                self.memory.hold(reply_bytes_max).await?;
+                report = self.request(part, mode, reply_bytes_max, locked).await?;
             }
             if let Some(error) = report.error {
                 return Err(Reply::Error(error));
@@ -233,7 +233,7 @@ impl Transaction<'_> {
         &self,
         part: &Part,
         mode: Mode,
-        room: usize,
+        reply_bytes_max: usize,
         locked: Option<&LockedKeys>,
     ) -> Result<Report, Reply> {
         let mut names = Vec::new();
@@ -256,7 +256,7 @@ impl Transaction<'_> {
             });
         }
 
-        let run = Run { actions, reply_bytes_max: room as u64, mode: mode.into() }.encode_to_vec();
+        let run = Run { actions, reply_bytes_max: reply_bytes_max as u64, mode: mode.into() }.encode_to_vec();
         if run.len() + names.iter().map(String::len).sum::<usize>() > RUN_BYTES_MAX {
             return Err(Reply::error("a transaction may send at most 15 MiB to one partition"));
         }

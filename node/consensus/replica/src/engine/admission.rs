@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::Engine;
-use super::envelope::{Envelope, Session};
+use super::envelope::{CommandId, Envelope};
 use super::group::{Group, PendingCommand, Requester};
 use crate::GroupId;
 use crate::blobs::Blobs;
@@ -26,7 +26,7 @@ const KEYS_KEPT: usize = 16;
 
 /// What a member can still take.
 #[derive(Clone, Copy)]
-struct Room {
+struct Admissible {
     /// A command that adds to the backlog fits.
     backlog: bool,
     /// A command that adds anything else fits.
@@ -69,25 +69,25 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         group: GroupId,
         requester: Requester,
-        session: Session,
+        command_id: CommandId,
         entry: Bytes,
     ) -> Result<(), Failure> {
         self.admit(group, &entry)?;
         let group = self.groups.get_mut(&group).ok_or(Failure::Unavailable)?;
-        group.enqueue(PendingCommand { requester, session, entry });
+        group.enqueue(PendingCommand { requester, command_id, entry });
         Ok(())
     }
 
     /// Fails with `NoSpace` if the bytes of the command do not fit, and with `Full` if the table of keys has no place.
     fn admit(&mut self, group: GroupId, entry: &Bytes) -> Result<(), Failure> {
-        let room = self.room(entry.len() as u64);
+        let admissible = self.admissible(entry.len() as u64);
         let group = self.groups.get(&group).ok_or(Failure::Unavailable)?;
         let keys = group.keys_at_most();
         let keys_max = group.keys_max();
         let has_few_keys = keys < keys_max - keys_max / KEYS_KEPT;
 
         // Usually any command fits, so this one need not be decoded.
-        if room.backlog && room.other && has_few_keys && !self.short_of_space {
+        if admissible.backlog && admissible.other && has_few_keys && !self.short_of_space {
             return Ok(());
         }
 
@@ -100,10 +100,14 @@ impl<S: StateMachine> Engine<S> {
         let has_key = envelope.key.is_some();
         let may_grow = group.machine.may_grow(&envelope.command);
         let fits_capacity = if may_grow {
-            let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
+            let fits = if group.machine.adds_backlog(&envelope.command) {
+                admissible.backlog
+            } else {
+                admissible.other
+            };
             fits && !self.short_of_space
         } else {
-            !has_key || room.key || !group.knows_earlier_terms()
+            !has_key || admissible.key || !group.knows_earlier_terms()
         };
         let fits_table = if may_grow { has_few_keys } else { keys < keys_max };
         if fits_capacity && (fits_table || !has_key) {
@@ -115,9 +119,10 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether `bytes` more would fit.
-    fn room(&self, bytes: u64) -> Room {
+    fn admissible(&self, bytes: u64) -> Admissible {
         let arriving = bytes + self.groups.values().map(Group::arriving_bytes).sum::<u64>();
-        let mut room = Room { backlog: self.can_write_snapshots(arriving), other: true, key: true };
+        let mut admissible =
+            Admissible { backlog: self.can_write_snapshots(arriving), other: true, key: true };
         let key_bytes: u64 = self.groups.values().map(|group| group.once.key_bytes()).sum();
 
         for (capacity, size) in [
@@ -125,12 +130,12 @@ impl<S: StateMachine> Engine<S> {
             (self.settings.state_bytes_max, self.total(Group::memory_size)),
         ] {
             let kept = capacity / KEPT_FROM_BACKLOG;
-            room.backlog &= size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
+            admissible.backlog &= size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
             let used = size.other_bytes + size.backlog_bytes.min(capacity - kept);
-            room.other &= used < capacity;
-            room.key &= used.saturating_sub(capacity).min(key_bytes) < kept;
+            admissible.other &= used < capacity;
+            admissible.key &= used.saturating_sub(capacity).min(key_bytes) < kept;
         }
-        room
+        admissible
     }
 
     /// Whether the free space is enough to write every group's snapshot again. The capacity leaves that much, unless
