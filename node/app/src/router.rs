@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use quartet_router::inputs::{Inputs, Requests, Sources};
-use quartet_router::{BackupOptions, Coordinator, Mover};
+use quartet_router::{BackupCoordinator, BackupOptions, Mover};
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
 
@@ -92,7 +92,7 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let (proxy, late_stops) = (mover.router.clone(), delayed(stops.clone()));
     let measured = proxy.clone();
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
-    let coordinator = Coordinator::new(proxy.clone(), backups.clone())?.following(inputs.clone());
+    let coordinator = BackupCoordinator::new(proxy.clone(), backups.clone())?.following(inputs.clone());
     tokio::spawn(coordinator.clone().run(votes));
     let reachability = reachability_routes(proxy.clone());
     let (member, probes) = if votes {

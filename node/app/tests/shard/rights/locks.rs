@@ -94,7 +94,7 @@ async fn an_owner_cannot_replace_a_table_that_the_superuser_works_on() {
     let init_sql = "CREATE SCHEMA theirs CREATE TABLE items (); RESET ROLE; CREATE TABLE public.items ()";
     let cluster = Cluster::start(Layout { shards: vec![1], init_sql, ..Layout::default() }).await;
     let (owner, server) = (session(&cluster, OWNER).await, superuser(&cluster.shards[0][0]).await);
-    let hold = include_str!("../../../../sharded/router/src/guard/superusers_table.sql");
+    let hold = include_str!("../../../../sharded/router/src/schema/guard/superusers_table.sql");
     let hold = format!("BEGIN; SET LOCAL quartet.relation = 'public.items'; {hold}");
     let swap = "ALTER SCHEMA public RENAME TO former; ALTER SCHEMA theirs RENAME TO public";
 

@@ -12,10 +12,10 @@ use quartet_pgwire::{Backend, Field, SqlState, field_of};
 use tokio::sync::SemaphorePermit;
 
 use super::BY_ROUTER;
-use crate::instance::{Instance, QueryError, on_each, transaction_lost};
-use crate::interrupts::Interrupts;
+use crate::control::interrupts::Interrupts;
+use crate::shards::connection::{QueryError, ServerConnection, on_each, transaction_lost};
+use crate::shards::topology::{Role, Target};
 use crate::shards::{Admin, Shards};
-use crate::topology::{Role, Target};
 
 /// A router that hangs must not block commits.
 pub(crate) const CLOSE: &str =
@@ -104,13 +104,16 @@ impl<'a> Gate<'a> {
         on_each(&mut self.instances(), "ROLLBACK").await
     }
 
-    fn instances(&mut self) -> Vec<&mut Instance> {
+    fn instances(&mut self) -> Vec<&mut ServerConnection> {
         self.admins.iter_mut().map(|admin| &mut **admin).collect()
     }
 }
 
 /// Lets a commit hold the gate in its transactions. The first instance runs `first_step` as soon as it has its gate.
-pub(super) async fn enter(instances: &mut [&mut Instance], first_step: &str) -> Result<(), QueryError> {
+pub(super) async fn enter(
+    instances: &mut [&mut ServerConnection],
+    first_step: &str,
+) -> Result<(), QueryError> {
     // The gate's own limit for idle time counts from here on.
     for instance in instances.iter_mut() {
         instance.keep_open = false;
@@ -129,7 +132,11 @@ enum Party<'a> {
 
 impl<'a> Party<'a> {
     /// Tries the gates after the first `held` ones. Returns how many it then holds.
-    async fn try_after(self, held: usize, instances: &mut [&mut Instance]) -> Result<usize, QueryError> {
+    async fn try_after(
+        self,
+        held: usize,
+        instances: &mut [&mut ServerConnection],
+    ) -> Result<usize, QueryError> {
         let rest = &mut instances[held..];
         // Nothing follows the last gate, so it is simply waited for.
         if rest.len() < 2 {
@@ -164,7 +171,11 @@ impl<'a> Party<'a> {
     }
 
     /// Returns when it holds all gates.
-    async fn take_after(self, mut held: usize, instances: &mut [&mut Instance]) -> Result<(), QueryError> {
+    async fn take_after(
+        self,
+        mut held: usize,
+        instances: &mut [&mut ServerConnection],
+    ) -> Result<(), QueryError> {
         while let Some(instance) = instances.get_mut(held) {
             let sql = format!("{}; {}; {}", self.timeouts(), self.lock(), self.next_step(held));
             match instance.query(&sql).await {
@@ -205,7 +216,7 @@ impl<'a> Party<'a> {
     }
 }
 
-async fn is_taken(instance: &mut Instance, sql: String) -> Result<bool, QueryError> {
+async fn is_taken(instance: &mut ServerConnection, sql: String) -> Result<bool, QueryError> {
     instance.begin_query(&sql).await?;
 
     let mut is_taken = false;

@@ -17,10 +17,10 @@ use std::time::Instant;
 use futures::future::join_all;
 use quartet_pgwire::{Backend, SqlState};
 
-use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost};
-use crate::metrics::Counted;
+use crate::shards::connection::{QueryError, ServerConnection, outcome_unknown, transaction_lost};
+use crate::shards::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
-use prepared::Prepared;
+use prepared::PreparedTransaction;
 
 /// Runs last in a transaction. Whatever the client has set, the commit then waits for a synchronous replica, and warns
 /// if it stops waiting.
@@ -52,7 +52,7 @@ impl Committer<'_> {
     /// `instances` are primaries, in the order of their shards. After an error, the caller must roll back.
     pub(crate) async fn commit(
         self,
-        instances: &mut [&mut Instance],
+        instances: &mut [&mut ServerConnection],
         serializable: bool,
     ) -> Result<(), QueryError> {
         let mut written = match instances.len() {
@@ -78,7 +78,7 @@ impl Committer<'_> {
         }
         let (writers, readers): (Vec<_>, Vec<_>) =
             instances.iter_mut().zip(written).partition(|(_, written)| *written);
-        let mut writers: Vec<&mut Instance> =
+        let mut writers: Vec<&mut ServerConnection> =
             writers.into_iter().map(|(instance, _)| &mut **instance).collect();
         match &mut writers[..] {
             [] => {}
@@ -88,7 +88,7 @@ impl Committer<'_> {
         }
 
         // Last, because they hold locks that the client expects to last until its writes are visible.
-        let mut readers: Vec<&mut Instance> =
+        let mut readers: Vec<&mut ServerConnection> =
             readers.into_iter().map(|(instance, _)| &mut **instance).collect();
         let ended = join_all(readers.iter_mut().map(|reader| reader.query("COMMIT"))).await;
         for (reader, ended) in readers.into_iter().zip(ended) {
@@ -101,10 +101,10 @@ impl Committer<'_> {
         Ok(())
     }
 
-    async fn in_two_phases(self, writers: &mut [&mut Instance]) -> Result<(), QueryError> {
+    async fn in_two_phases(self, writers: &mut [&mut ServerConnection]) -> Result<(), QueryError> {
         self.shards.commits.inc();
         let _open = Counted::new(&self.shards.open_commits);
-        let prepared = Prepared { decider: writers[0].target.shard, id: uuid::Uuid::now_v7() };
+        let prepared = PreparedTransaction { decider: writers[0].target.shard, id: uuid::Uuid::now_v7() };
         gate::enter(writers, &format!("INSERT INTO quartet.decisions (id) VALUES ('{}');", prepared.id))
             .await?;
         let [decider, others @ ..] = writers else { return Ok(()) };
@@ -142,7 +142,11 @@ impl Committer<'_> {
     }
 
     /// The client is told of success only when every shard shows the transaction.
-    async fn finish(self, instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
+    async fn finish(
+        self,
+        instance: &mut ServerConnection,
+        prepared: PreparedTransaction,
+    ) -> Result<(), QueryError> {
         let (shard, deadline) =
             (instance.target.shard, Instant::now() + self.shards.topology.primary_timeout);
         let mut finished = prepared::finish(instance, prepared, true).await;
@@ -165,7 +169,7 @@ impl Committer<'_> {
 }
 
 /// Commits a transaction that has only drawn values of sequences, as safely as a decision. Others may then commit them.
-pub(crate) async fn commit_draws(instance: &mut Instance) -> Result<(), QueryError> {
+pub(crate) async fn commit_draws(instance: &mut ServerConnection) -> Result<(), QueryError> {
     instance.queue(&gate::PASS.join("; "))?;
     let committed = match commit_decision(instance).await {
         Ok(false) => await_replica(instance).await,
@@ -176,14 +180,14 @@ pub(crate) async fn commit_draws(instance: &mut Instance) -> Result<(), QueryErr
 
 /// The single statements with which a request can do the same as [`commit_draws`] after [`gate::PASS`].
 /// [`confirmed_draws`] must follow.
-pub(crate) fn steps_of_safe_commit(instance: &Instance) -> Vec<&'static str> {
+pub(crate) fn steps_of_safe_commit(instance: &ServerConnection) -> Vec<&'static str> {
     let wait = has_async_replica(instance).then_some(AWAIT_REPLICA);
     DURABLE_AFTER_TRIGGERS.split("; ").chain(["COMMIT"]).chain(wait).collect()
 }
 
 /// Like [`confirmed`]. But no row has the values yet, so the outcome for the client is known.
 pub(crate) async fn confirmed_draws<T>(
-    instance: &Instance,
+    instance: &ServerConnection,
     result: Result<T, QueryError>,
 ) -> Result<T, QueryError> {
     match confirmed(instance, result).await {
@@ -196,25 +200,25 @@ pub(crate) async fn confirmed_draws<T>(
 }
 
 /// Returns whether it has already waited for a replica.
-async fn commit_decision(decider: &mut Instance) -> Result<bool, QueryError> {
+async fn commit_decision(decider: &mut ServerConnection) -> Result<bool, QueryError> {
     check_alive(decider).await?;
     let sql = with_replica(decider, format!("{DURABLE_AFTER_TRIGGERS}; COMMIT"));
     decide(decider, &sql).await
 }
 
 /// Also runs the deferred triggers, which must not wait for locks while the gate is held.
-async fn has_written(instance: &mut Instance) -> Result<bool, QueryError> {
+async fn has_written(instance: &mut ServerConnection) -> Result<bool, QueryError> {
     Ok(instance.has_written || instance.value(HAS_WRITTEN).await? == "t")
 }
 
-async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
+async fn check_alive(instance: &mut ServerConnection) -> Result<(), QueryError> {
     if !instance.is_open() || !instance.is_still_primary().await {
         return Err(transaction_lost(&format!("shard {} has lost its primary", instance.target.shard)).into());
     }
     Ok(instance.interrupts.check()?)
 }
 
-async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
+async fn prepare(instance: &mut ServerConnection, prepared: PreparedTransaction) -> Result<(), QueryError> {
     let sql = with_replica(instance, format!("{DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"));
     match instance.query(&sql).await {
         // Nothing is decided yet, so the outcome is known.
@@ -229,7 +233,7 @@ async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), Quer
 
 /// Commits one shard's transaction. Every error but an unknown outcome means that it was rolled back.
 /// Returns whether `sql` has waited for a replica after its COMMIT.
-async fn decide(instance: &mut Instance, sql: &str) -> Result<bool, QueryError> {
+async fn decide(instance: &mut ServerConnection, sql: &str) -> Result<bool, QueryError> {
     let mut is_committed = false;
     let response = async {
         instance.begin_query(sql).await?;
@@ -254,7 +258,7 @@ async fn decide(instance: &mut Instance, sql: &str) -> Result<bool, QueryError> 
 
 /// The result of a request that commits. It counts only if the instance was the primary all the time.
 pub(crate) async fn confirmed<T>(
-    instance: &Instance,
+    instance: &ServerConnection,
     result: Result<T, QueryError>,
 ) -> Result<T, QueryError> {
     match result {
@@ -268,12 +272,12 @@ pub(crate) async fn confirmed<T>(
     }
 }
 
-pub(crate) fn is_sync(instance: &Instance) -> bool {
+pub(crate) fn is_sync(instance: &ServerConnection) -> bool {
     instance.topology.shard(instance.target.shard, |shard| shard.sync)
 }
 
 /// With `mode: async`, a promoted replica has only what it has received. So a step is passed on before the next begins.
-pub(crate) async fn await_replica(instance: &mut Instance) -> Result<(), QueryError> {
+pub(crate) async fn await_replica(instance: &mut ServerConnection) -> Result<(), QueryError> {
     if has_async_replica(instance) {
         instance.query(AWAIT_REPLICA).await?;
     }
@@ -281,10 +285,10 @@ pub(crate) async fn await_replica(instance: &mut Instance) -> Result<(), QueryEr
 }
 
 /// Makes [`await_replica`] a part of a request.
-fn with_replica(instance: &Instance, sql: String) -> String {
+fn with_replica(instance: &ServerConnection, sql: String) -> String {
     if has_async_replica(instance) { format!("{sql}; {AWAIT_REPLICA}") } else { sql }
 }
 
-fn has_async_replica(instance: &Instance) -> bool {
+fn has_async_replica(instance: &ServerConnection) -> bool {
     instance.topology.shard(instance.target.shard, |shard| !shard.sync && !shard.replicas.is_empty())
 }

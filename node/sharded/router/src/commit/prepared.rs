@@ -6,22 +6,22 @@ use quartet_pgwire::SqlState;
 use uuid::Uuid;
 
 use super::confirmed;
-use crate::instance::{Instance, QueryError};
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// The name of a prepared transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedTransaction {
     pub(crate) decider: u16,
     pub(crate) id: Uuid,
 }
 
-impl fmt::Display for Prepared {
+impl fmt::Display for PreparedTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "quartet_{}_{}", self.decider, self.id)
     }
 }
 
-impl Prepared {
+impl PreparedTransaction {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (decider, id) = name.strip_prefix("quartet_")?.split_once('_')?;
         Some(Self { decider: decider.parse().ok()?, id: id.parse().ok()? })
@@ -33,8 +33,8 @@ impl Prepared {
 }
 
 pub(crate) async fn finish(
-    instance: &mut Instance,
-    prepared: Prepared,
+    instance: &mut ServerConnection,
+    prepared: PreparedTransaction,
     commit: bool,
 ) -> Result<(), QueryError> {
     let finished = match instance.query(&prepared.finish(commit)).await {

@@ -12,8 +12,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
 
 use super::filter::Filter;
-use crate::frames::Frames;
-use crate::instance::{QueryError, write_flushed};
+use crate::shards::connection::{QueryError, write_flushed};
+use crate::wire::frames::Frames;
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;
@@ -34,7 +34,7 @@ pub(super) struct Client {
     /// Number of flushes. Output that was flushed cannot be withdrawn.
     flushed: u64,
     /// The result is returned in parts, so nothing may be flushed before it is complete.
-    pub(super) in_parts: bool,
+    pub(super) holds_output: bool,
     /// The types of the running statement's columns, if the client has them from another response than its rows.
     pub(super) column_types: Option<Arc<[u32]>>,
     /// The filter for the answers, with the position in `out` up to which it has been applied.
@@ -63,7 +63,7 @@ impl Client {
             peer,
             out: BytesMut::new(),
             flushed: 0,
-            in_parts: false,
+            holds_output: false,
             column_types: None,
             reported: HashMap::new(),
         }

@@ -7,8 +7,8 @@ use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{Action, Statement};
 
 use super::shared::Shared;
-use crate::instance::{Credentials, QueryError};
-use crate::interrupts::Handle;
+use crate::control::interrupts::Handle;
+use crate::shards::connection::{Credentials, QueryError};
 
 pub(super) struct Context {
     pub(super) router: Arc<Shared>,

@@ -3,8 +3,8 @@
 use bytes::{BufMut, BytesMut};
 use quartet_pgwire::{Backend, Reader, put_list, put_value};
 
-use crate::copy::Encoder;
-use crate::guard;
+use crate::schema::guard;
+use crate::wire::copy::Encoder;
 
 pub(super) enum Filter {
     /// Turns rows into the data of a COPY. The bytes are sent in the message of the first row, before that row.

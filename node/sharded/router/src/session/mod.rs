@@ -28,9 +28,9 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | instance | a PostgreSQL server: a shard's primary or replica. The type `Instance` is one connection to it |
+//! | instance | a PostgreSQL server: a shard's primary or replica |
 //! | catalog | the router's copy of a database's definitions. DDL through another router can make it out of date |
-//! | guard | a check inside a shard that rejects rows and statements that do not belong there (`crate::guard`) |
+//! | guard | a check inside a shard that rejects rows and statements that do not belong there (`crate::schema::guard`) |
 //! | direct access | a session that uses only one given shard, and needs no catalog |
 //! | move | the change of a database to new shards. Sessions follow between transactions (`protocol/new_shards.rs`) |
 //!

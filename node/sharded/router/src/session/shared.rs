@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use quartet_plan::Parsed;
 use tokio::sync::{Semaphore, SetOnce};
 
-use crate::broadcast::Message;
-use crate::catalogs::Catalogs;
-use crate::interrupts::{CancelKey, Sessions, Verdict};
-use crate::metrics::Metrics;
-use crate::notifications::Notifications;
-use crate::pause::Pause;
-use crate::pool::Pool;
-use crate::samples::Samples;
+use crate::background::notifications::Notifications;
+use crate::control::interrupts::{CancelKey, Sessions, Verdict};
+use crate::control::pause::Pause;
+use crate::control::samples::Samples;
+use crate::schema::catalogs::Catalogs;
 use crate::shards::Shards;
+use crate::shards::metrics::Metrics;
+use crate::shards::pool::Pool;
+use crate::shards::router_messages::Message;
 
 /// Requests to cancel that are passed on to other routers at the same time. They need no password.
 const CANCELS: usize = 2;

@@ -194,7 +194,8 @@ fn stored_definitions_use_the_time_of_the_transaction() {
 fn a_database_with_the_released_schema_gets_the_checks_of_stored_code() {
     shared().block_on(async {
         let shards = vec![Server::start(), Server::start()];
-        let released = concat!(include_str!("schema_663fc257.sql"), include_str!("../../src/guard/xxh3.sql"));
+        let released =
+            concat!(include_str!("schema_663fc257.sql"), include_str!("../../src/schema/guard/xxh3.sql"));
         for (shard, id) in shards.iter().zip([1, 9]) {
             run(
                 &shard.superuser().await,

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{SqlError, SqlState};
 
-use crate::instance::{Credentials, Instance, QueryError};
+use crate::shards::connection::{Credentials, QueryError, ServerConnection};
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Defaults(BTreeMap<String, String>);
@@ -33,7 +33,7 @@ impl Defaults {
     }
 
     /// Those that a new connection has got.
-    pub(super) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
+    pub(super) async fn read(instance: &mut ServerConnection) -> Result<Self, QueryError> {
         let role = "pg_catalog.quote_ident(session_user)::pg_catalog.regrole::pg_catalog.oid";
         let database =
             "(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())";
@@ -46,7 +46,7 @@ impl Defaults {
         &self,
         current: &Self,
         login: &Credentials,
-        superuser: &mut Instance,
+        superuser: &mut ServerConnection,
     ) -> Result<Credentials, QueryError> {
         let names = self.0.keys().chain(current.0.keys()).map(|name| escape_literal(name));
         // The server's own values, for the settings that a user can choose.

@@ -32,29 +32,28 @@ use self::settings::{SessionSettings, locks_lost};
 use self::sharing::Leftovers;
 use self::termination::Termination;
 use super::context::Context;
-use crate::instance::{Instance, QueryError};
-use crate::pool::{LoginId, Pooled, Scope, Slot, Usage};
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::pool::{LoginId, Pooled, Scope, Slot, Usage};
+use crate::shards::topology::{Role, Target};
 use crate::shards::{RETRY_INTERVAL, unreachable};
-use crate::topology::{Role, Target};
 
 /// How often an idle session checks that it still has its advisory locks.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
-    /// A replica is sufficient.
-    Read,
-    Write,
+pub(super) enum RunOn {
+    ReplicaAllowed,
+    Primary,
 }
 
 /// Identifies one of the session's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Connection {
+pub(super) struct ConnectionKey {
     pub(super) shard: u16,
     pub(super) role: Role,
 }
 
-impl Connection {
+impl ConnectionKey {
     pub(super) fn primary(shard: u16) -> Self {
         Self { shard, role: Role::Primary }
     }
@@ -108,34 +107,34 @@ impl Connections {
         self.publish_processes();
     }
 
-    fn position(&self, connection: Connection) -> Option<usize> {
-        self.held.iter().position(|pooled| Connection::to(&pooled.instance.target) == connection)
+    fn position(&self, connection: ConnectionKey) -> Option<usize> {
+        self.held.iter().position(|pooled| ConnectionKey::to(&pooled.instance.target) == connection)
     }
 
-    pub(super) fn get(&mut self, connection: Connection) -> io::Result<&mut Instance> {
+    pub(super) fn get(&mut self, connection: ConnectionKey) -> io::Result<&mut ServerConnection> {
         self.with_settings(connection).map(|(instance, _)| instance)
     }
 
     pub(super) fn with_settings(
         &mut self,
-        connection: Connection,
-    ) -> io::Result<(&mut Instance, &SessionSettings)> {
+        connection: ConnectionKey,
+    ) -> io::Result<(&mut ServerConnection, &SessionSettings)> {
         let closed = || io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
         let at = self.position(connection).ok_or_else(closed)?;
         Ok((&mut self.held[at].instance, &self.settings))
     }
 
     /// The wanted connections, in the order of the shards.
-    pub(super) fn several(&mut self, wanted: &[Connection]) -> Vec<&mut Instance> {
-        self.all().filter(|instance| wanted.contains(&Connection::to(&instance.target))).collect()
+    pub(super) fn several(&mut self, wanted: &[ConnectionKey]) -> Vec<&mut ServerConnection> {
+        self.all().filter(|instance| wanted.contains(&ConnectionKey::to(&instance.target))).collect()
     }
 
-    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Instance> {
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut ServerConnection> {
         self.held.iter_mut().map(|pooled| &mut pooled.instance)
     }
 
-    fn list(&self) -> Vec<Connection> {
-        self.held.iter().map(|pooled| Connection::to(&pooled.instance.target)).collect()
+    fn list(&self) -> Vec<ConnectionKey> {
+        self.held.iter().map(|pooled| ConnectionKey::to(&pooled.instance.target)).collect()
     }
 
     pub(super) fn has_slot(&self) -> bool {
@@ -150,7 +149,7 @@ impl Connections {
 
     /// Whether the connection to the shard's primary is closed, or another instance may be the primary.
     pub(super) fn is_lost(&mut self, shard: u16) -> bool {
-        let instance = self.get(Connection::primary(shard));
+        let instance = self.get(ConnectionKey::primary(shard));
         !instance.is_ok_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
     }
 
@@ -161,7 +160,7 @@ impl Connections {
             tokio::time::sleep_until(due.into()).await;
             // If this fails, the transaction's first statement reports the error.
             if self.all().any(|instance| instance.is_busy())
-                || Box::pin(self.connection_for(Scope::All, self.context.any_shard(), Access::Write))
+                || Box::pin(self.connection_for(Scope::All, self.context.any_shard(), RunOn::Primary))
                     .await
                     .is_ok()
             {
@@ -179,8 +178,12 @@ impl Connections {
     }
 
     /// Returns a connection with the session's settings, for work on this shard alone. It must not be in a transaction.
-    pub(super) async fn connection(&mut self, shard: u16, access: Access) -> Result<Connection, QueryError> {
-        self.connection_for(Scope::Shard(shard), shard, access).await
+    pub(super) async fn connection(
+        &mut self,
+        shard: u16,
+        run_on: RunOn,
+    ) -> Result<ConnectionKey, QueryError> {
+        self.connection_for(Scope::Shard(shard), shard, run_on).await
     }
 
     /// Like [`Self::connection`]. `scope`: the shards that the work may need.
@@ -188,12 +191,12 @@ impl Connections {
         &mut self,
         scope: Scope,
         shard: u16,
-        access: Access,
-    ) -> Result<Connection, QueryError> {
+        run_on: RunOn,
+    ) -> Result<ConnectionKey, QueryError> {
         self.check_terminated().await?;
         self.context.handle.interrupts.check()?;
 
-        if access == Access::Read && self.context.direct.is_none() {
+        if run_on == RunOn::ReplicaAllowed && self.context.direct.is_none() {
             for target in self.replicas(shard) {
                 self.take_slot(scope).await?;
                 match self.connect(&target).await {
@@ -234,9 +237,9 @@ impl Connections {
     }
 
     /// Does the work of [`Self::connection_for`] for these shards at the same time. That must follow, and reports errors.
-    pub(super) async fn connect_ahead(&mut self, shards: &[u16], access: Access) -> Result<(), QueryError> {
+    pub(super) async fn connect_ahead(&mut self, shards: &[u16], run_on: RunOn) -> Result<(), QueryError> {
         let preferred = |shard: &u16| {
-            let replica = (access == Access::Read).then(|| self.replicas(*shard).into_iter().next());
+            let replica = (run_on == RunOn::ReplicaAllowed).then(|| self.replicas(*shard).into_iter().next());
             replica.flatten().or_else(|| self.context.router.shards.topology.primary(*shard))
         };
         let Some(targets) = shards.iter().map(preferred).collect::<Option<Vec<Target>>>() else {
@@ -246,7 +249,7 @@ impl Connections {
         self.take_slot(Scope::All).await?;
 
         let mut obtaining = Vec::new();
-        for target in targets.iter().filter(|target| self.position(Connection::to(target)).is_none()) {
+        for target in targets.iter().filter(|target| self.position(ConnectionKey::to(target)).is_none()) {
             obtaining.push(self.obtain(target));
         }
         for pooled in join_all(obtaining).await.into_iter().flatten() {
@@ -285,7 +288,7 @@ impl Connections {
         });
 
         // Prefers the connected replica. New sessions start with different ones, to distribute the load.
-        let connected = self.position(Connection { shard, role: Role::Replica });
+        let connected = self.position(ConnectionKey { shard, role: Role::Replica });
         let connected = connected.map(|at| &self.held[at].instance);
         let position = connected
             .and_then(|instance| targets.iter().position(|target| target.address == instance.target.address));
@@ -295,15 +298,15 @@ impl Connections {
     }
 
     /// Makes sure that the session holds an open connection to the target, with its settings.
-    async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
-        let connection = Connection::to(target);
+    async fn connect(&mut self, target: &Target) -> Result<ConnectionKey, QueryError> {
+        let connection = ConnectionKey::to(target);
         let is_connected =
             self.get(connection).is_ok_and(|instance| instance.target == *target && instance.is_open());
         if !is_connected {
-            if self.settings.holds_locks && connection == Connection::primary(self.context.home()) {
+            if self.settings.holds_locks && connection == ConnectionKey::primary(self.context.home()) {
                 return Err(locks_lost().into());
             }
-            self.held.retain(|pooled| Connection::to(&pooled.instance.target) != connection);
+            self.held.retain(|pooled| ConnectionKey::to(&pooled.instance.target) != connection);
             let pooled = self.obtain(target).await?;
             self.hold(pooled);
         }
@@ -343,7 +346,7 @@ impl Connections {
     }
 
     /// For `readYourWrites`: records the WAL positions that replicas must reach before this client reads from them.
-    pub(super) async fn record_positions(&mut self, connections: &[Connection]) {
+    pub(super) async fn record_positions(&mut self, connections: &[ConnectionKey]) {
         if !self.context.router.shards.settings.borrow().reads.read_your_writes {
             return;
         }

@@ -6,10 +6,10 @@ use super::Connections;
 use super::defaults::Defaults;
 use super::settings::check_parameters;
 use super::sharing::reset_sql;
-use crate::instance::{Credentials, Instance, QueryError};
-use crate::pool::Pooled;
 use crate::session::context::Context;
-use crate::topology::Target;
+use crate::shards::connection::{Credentials, QueryError, ServerConnection};
+use crate::shards::pool::Pooled;
+use crate::shards::topology::Target;
 
 impl Connections {
     pub(super) async fn obtain(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
@@ -72,12 +72,12 @@ pub(super) async fn log_in(
     context: &Context,
     target: &Target,
     login: &Credentials,
-) -> Result<Instance, QueryError> {
+) -> Result<ServerConnection, QueryError> {
     let shards = &context.router.shards;
-    let connected = crate::rights::connect(shards, target, login).await;
+    let connected = crate::shards::rights::connect(shards, target, login).await;
 
     let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
     let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
     let Some(password) = current.filter(|password| *password != login.password) else { return connected };
-    crate::rights::connect(shards, target, &Credentials { password, ..login.clone() }).await
+    crate::shards::rights::connect(shards, target, &Credentials { password, ..login.clone() }).await
 }

@@ -9,10 +9,10 @@ use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::{Effects, is_custom_setting};
 
-use super::{Access, Connection, Connections};
-use crate::instance::{Instance, QueryError};
-use crate::pool::SettingValues as Values;
+use super::{ConnectionKey, Connections, RunOn};
 use crate::session::client::Client;
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::pool::SettingValues as Values;
 
 /// Always read, because some statements change them without naming them.
 const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_float_digits bytea_output row_security \
@@ -54,9 +54,9 @@ pub(in crate::session) struct SessionSettings {
 #[derive(Default)]
 pub(in crate::session) struct Changes {
     /// Each with the connection of the last statement that has named it.
-    names: BTreeMap<String, Connection>,
+    names: BTreeMap<String, ConnectionKey>,
     /// Where settings were changed, the last change last.
-    pub(in crate::session) connections: Vec<Connection>,
+    pub(in crate::session) connections: Vec<ConnectionKey>,
     pub(in crate::session) locks: bool,
     /// The effects of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
     pub(in crate::session) effects: Effects,
@@ -73,7 +73,7 @@ impl Changes {
 
     pub(in crate::session) fn add(
         &mut self,
-        connection: Connection,
+        connection: ConnectionKey,
         names: impl IntoIterator<Item = String>,
     ) {
         let names = names.into_iter().map(|name| name.to_lowercase());
@@ -117,7 +117,7 @@ impl SessionSettings {
     }
 
     /// Outside of a transaction: gives a connection the session's settings.
-    pub(super) async fn apply(&self, instance: &mut Instance) -> Result<(), QueryError> {
+    pub(super) async fn apply(&self, instance: &mut ServerConnection) -> Result<(), QueryError> {
         if instance.keeps_session() != self.limits_idle_time {
             instance.keep_session(self.limits_idle_time).await;
         }
@@ -133,7 +133,7 @@ impl SessionSettings {
     /// The values on this connection of the usual settings, the session's, and those in `changes`.
     pub(in crate::session) async fn read(
         &self,
-        instance: &mut Instance,
+        instance: &mut ServerConnection,
         changes: &Changes,
     ) -> Result<Values, QueryError> {
         let names = USUAL
@@ -226,7 +226,7 @@ impl Connections {
         changes: Changes,
     ) -> Result<(), QueryError> {
         if changes.locks {
-            let home = Connection::primary(self.context.home());
+            let home = ConnectionKey::primary(self.context.home());
             self.settings.holds_locks = self.get(home)?.value(HOLDS_LOCKS).await? == "t";
         }
         let Some((last, others)) = changes.connections.split_last() else { return Ok(()) };
@@ -287,7 +287,7 @@ impl Connections {
     pub(super) async fn read_back_names(
         &mut self,
         client: &mut Client,
-        connection: Connection,
+        connection: ConnectionKey,
         names: Vec<String>,
     ) -> Result<(), QueryError> {
         if names.is_empty() {
@@ -300,7 +300,7 @@ impl Connections {
 
     pub(in crate::session) async fn discard_state(&mut self, client: &mut Client) -> Result<(), QueryError> {
         // Taken first, so that it has the names of the session's own settings.
-        let first = self.connection(self.context.any_shard(), Access::Read).await?;
+        let first = self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?;
         for instance in self.all() {
             instance.prepared.clear();
             instance.described.clear();
@@ -316,7 +316,11 @@ impl Connections {
         let mut changes = Changes::default();
         let is_open = self.get(first)?.is_open();
         changes.add(
-            if is_open { first } else { self.connection(self.context.any_shard(), Access::Read).await? },
+            if is_open {
+                first
+            } else {
+                self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?
+            },
             names,
         );
         self.read_back(client, changes).await

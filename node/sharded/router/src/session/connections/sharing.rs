@@ -18,11 +18,11 @@ use sha2::{Digest, Sha256};
 
 use super::defaults::Defaults;
 use super::settings::{CHANGED, custom_settings};
-use super::{Connection, Connections};
-use crate::instance::QueryError;
-use crate::pool::Usage;
+use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
-use crate::topology::{Role, Target};
+use crate::shards::connection::QueryError;
+use crate::shards::pool::Usage;
+use crate::shards::topology::{Role, Target};
 
 /// Whether the session has state that cannot move, and the number of prepared statements.
 const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()) \
@@ -120,10 +120,12 @@ impl Connections {
                 Ok(State::Some) => true,
                 Ok(State::None) => false,
                 Ok(State::LostStatements) => {
-                    self.held.retain(|pooled| Connection::to(&pooled.instance.target) != connection);
+                    self.held.retain(|pooled| ConnectionKey::to(&pooled.instance.target) != connection);
                     false
                 }
-                Err(_) => self.get(connection).is_ok_and(crate::instance::Instance::is_open),
+                Err(_) => {
+                    self.get(connection).is_ok_and(crate::shards::connection::ServerConnection::is_open)
+                }
             };
             if has_state {
                 return true;
@@ -242,7 +244,9 @@ impl Connections {
             let has_state = match self.has_state(client, connection).await {
                 Ok(has_state) => has_state,
                 // For example, the session has a very short statement_timeout.
-                Err(_) => self.get(connection).is_ok_and(crate::instance::Instance::is_open),
+                Err(_) => {
+                    self.get(connection).is_ok_and(crate::shards::connection::ServerConnection::is_open)
+                }
             };
             if has_state {
                 self.leftovers.is_found = true;
@@ -255,7 +259,11 @@ impl Connections {
         self.return_connections(false);
     }
 
-    async fn has_state(&mut self, client: &mut Client, connection: Connection) -> Result<bool, QueryError> {
+    async fn has_state(
+        &mut self,
+        client: &mut Client,
+        connection: ConnectionKey,
+    ) -> Result<bool, QueryError> {
         let state = self.shows_state(connection).await?;
         if state == State::Some {
             return Ok(true);
@@ -274,7 +282,7 @@ impl Connections {
         Ok(false)
     }
 
-    async fn shows_state(&mut self, connection: Connection) -> Result<State, QueryError> {
+    async fn shows_state(&mut self, connection: ConnectionKey) -> Result<State, QueryError> {
         let instance = self.get(connection)?;
         if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
             instance.abandon().await;

@@ -6,8 +6,8 @@
 //! A session never waits for the pool while it has a slot. If its slot is for another shard, it widens it, or returns it first.
 
 use super::Connections;
-use crate::instance::QueryError;
-use crate::pool::Scope;
+use crate::shards::connection::QueryError;
+use crate::shards::pool::Scope;
 
 impl Connections {
     /// Until the session is idle again, it may use the reserve of a full pool.
@@ -21,7 +21,7 @@ impl Connections {
 
     /// For what every shard can answer. If possible, one that needs no other slot.
     pub(in crate::session) fn nearest_shard(&self) -> u16 {
-        match self.slot.as_ref().map(crate::pool::Slot::scope) {
+        match self.slot.as_ref().map(crate::shards::pool::Slot::scope) {
             Some(Scope::Shard(shard)) if self.context.router.shards.topology.primary(shard).is_some() => {
                 shard
             }

@@ -10,10 +10,10 @@ use quartet_pgwire::{SqlError, SqlState};
 use tokio::sync::{SetOnce, watch};
 
 use super::Connections;
-use crate::instance::{Incoming, Instance, QueryError};
-use crate::interrupts::Interrupt;
+use crate::control::interrupts::Interrupt;
 use crate::session::client::ClientFrames;
 use crate::session::context::Context;
+use crate::shards::connection::{Incoming, QueryError, ServerConnection};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A terminated session has this many intervals to send its error. Its client may have stopped reading.
@@ -41,7 +41,11 @@ impl Termination {
         *self.client_check.lock().unwrap_or_else(PoisonError::into_inner) = interval;
     }
 
-    pub(super) fn follow<'a>(&self, context: &Arc<Context>, instances: impl Iterator<Item = &'a Instance>) {
+    pub(super) fn follow<'a>(
+        &self,
+        context: &Arc<Context>,
+        instances: impl Iterator<Item = &'a ServerConnection>,
+    ) {
         self.held.send_modify(|held| {
             held.0.clone_from(context);
             held.1.clear();

@@ -12,8 +12,8 @@ use super::explain::{numbers, source_line};
 use super::prepared::Prepared;
 use super::response::{BUFFER_LIMIT, Buffered, Describe, Request, buffer, without_position};
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 #[derive(Default)]
 pub(super) struct Analysis {
@@ -105,7 +105,7 @@ impl Executor<'_> {
     pub(super) async fn analyze_last(
         &mut self,
         catalog: &Catalog,
-        connection: Connection,
+        connection: ConnectionKey,
         request: Request<'_>,
     ) -> Result<usize, QueryError> {
         let mut response = self.explain_at(catalog, connection, request).await?;
@@ -118,7 +118,7 @@ impl Executor<'_> {
     pub(super) async fn analyze_again(
         &mut self,
         catalog: &Catalog,
-        connection: Connection,
+        connection: ConnectionKey,
         request: Request<'_>,
     ) -> Result<(), QueryError> {
         let began = Instant::now();
@@ -133,7 +133,7 @@ impl Executor<'_> {
     async fn explain_at(
         &mut self,
         catalog: &Catalog,
-        connection: Connection,
+        connection: ConnectionKey,
         request: Request<'_>,
     ) -> Result<Buffered, QueryError> {
         let (sql, oids) = (self.last_step(request.sql), self.context.oids(catalog, connection.shard).await?);

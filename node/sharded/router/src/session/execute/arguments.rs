@@ -7,10 +7,10 @@ use quartet_plan::{Outline, shared_time};
 
 use super::response::{BUFFER_LIMIT, Request, buffer};
 use super::{Execution, Executor};
-use crate::instance::QueryError;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 /// The number of a prepared statement that returns its parameters. No statement of a client has it.
 const ARGUMENTS: u64 = 1 << 62;
@@ -39,7 +39,7 @@ impl Executor<'_> {
             list = shared_time(&list, None).unwrap_or(list);
             let home = self
                 .transaction
-                .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time: true })
+                .enter(&[self.context.home()], RunOn::Primary, Needs { snapshot: true, time: true })
                 .await?[0];
             self.secure_sequences(plan.effects, home)?;
             home

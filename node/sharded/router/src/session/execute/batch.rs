@@ -23,11 +23,11 @@ use super::now::says_now;
 use super::prepared::Prepared;
 use super::response::{Describe, Request, Until, note_tag, relay_until, without_position};
 use super::{Execution, Executor, Planned, lacks_types};
-use crate::guard;
-use crate::instance::{CatalogCheck, QueryError};
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard;
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::{CatalogCheck, QueryError};
 
 /// The client's messages for one execution: maybe Parse, then Bind, maybe Describe, and Execute.
 pub(in crate::session) struct Call {
@@ -134,7 +134,7 @@ impl Executor<'_> {
         };
 
         let needs = Needs { snapshot: true, time: all.iter().any(|planned| planned.needs().time) };
-        let connection = self.transaction.enter(&[shard], Access::Write, needs).await?[0];
+        let connection = self.transaction.enter(&[shard], RunOn::Primary, needs).await?[0];
         let oids = self.context.oids(catalog, shard).await?;
         let sent = self.send_batch(&all, &calls, connection, &oids).await?;
 
@@ -146,7 +146,7 @@ impl Executor<'_> {
     async fn relay_batch(
         &mut self,
         sent: &[Sent<'_>],
-        connection: Connection,
+        connection: ConnectionKey,
         catalog: &Catalog,
         oids: &Oids,
         started: &mut usize,
@@ -179,7 +179,7 @@ impl Executor<'_> {
         &mut self,
         all: &[Planned<'_>],
         calls: &[&'a Call],
-        connection: Connection,
+        connection: ConnectionKey,
         oids: &Oids,
     ) -> Result<Vec<Sent<'a>>, QueryError> {
         let has_own_time = self.transaction.has_own_time(connection);
@@ -268,7 +268,7 @@ impl Executor<'_> {
         let is_prepared = has_locks
             && !statement.scan.timed
             && connections
-                .get(Connection::primary(shard))
+                .get(ConnectionKey::primary(shard))
                 .is_ok_and(|it| it.prepared.contains(&prepared.number));
         let settings = (!prepared.named || !is_prepared).then(|| connections.settings.epoch());
         let has_known_columns = !prepared.has_old_description(catalog, settings);

@@ -21,15 +21,15 @@ use super::response::rows_of;
 use super::sources::row_hash;
 use super::spool::{REQUESTED_ROWS, read_rows};
 use super::{Executor, Planned};
-use crate::instance::{QueryError, on_each};
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
+use crate::shards::connection::{QueryError, on_each};
 
 /// How often each of the ways without a lock is tried.
 const ATTEMPTS: usize = 3;
 
 /// The versions of the target's rows on one shard.
 struct Versions {
-    connection: Connection,
+    connection: ConnectionKey,
     count: u64,
     array: Bytes,
 }
@@ -58,7 +58,7 @@ impl Executor<'_> {
         }
 
         // Shard 0 is among them if the statement reads a table there.
-        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        let connections = self.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
         let mut fetching = self.plan_fetch(planned, sql, types, &connections, &connections).await?;
         let reads_target = scan.relations.iter().filter(|(_, name)| scan.targets.contains(name)).count() > 1;
         let can_repeat = !reads_target
@@ -250,7 +250,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         query: &Filled,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         let oids = self.context.oids(planned.catalog, connection.shard).await?;
         query.request().send(self.transaction.connections.get(connection)?, &oids, false).await

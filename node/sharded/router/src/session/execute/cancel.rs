@@ -5,8 +5,8 @@ use quartet_pgwire::{Backend, SqlError, SqlState, put_list, put_value};
 use quartet_plan::Parameters;
 
 use super::{Execution, Executor};
-use crate::instance::QueryError;
-use crate::interrupts::{LOWEST_PROCESS, Verdict};
+use crate::control::interrupts::{LOWEST_PROCESS, Verdict};
+use crate::shards::connection::QueryError;
 
 impl Executor<'_> {
     /// For a statement that only cancels. `None` if no router knows the number, so that PostgreSQL must answer.

@@ -8,8 +8,8 @@ use quartet_pgwire::SqlState;
 
 use super::sources::can_read_twice;
 use super::{Executor, Planned};
-use crate::instance::{QueryError, on_each};
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::{QueryError, on_each};
 
 /// A cautious plan can need whole tables. Beyond so many batches of 4 MiB or more, the first error stands.
 const BATCHES_MAX: usize = 16;
@@ -19,7 +19,7 @@ impl Executor<'_> {
     pub(super) fn begin_trial(
         &mut self,
         planned: Planned<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<bool, QueryError> {
         if self.is_cautious() || planned.execution.statement.scan.locks || !can_read_twice(planned) {
             return Ok(false);
@@ -33,7 +33,7 @@ impl Executor<'_> {
     /// After an error about a value, the transaction can go on, and the statement [`Self::is_cautious`].
     pub(super) async fn end_trial(
         &mut self,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         error: Option<&QueryError>,
     ) -> Result<(), QueryError> {
         match error {
@@ -66,7 +66,7 @@ impl Executor<'_> {
     pub(super) async fn roll_back_to(
         &mut self,
         savepoint: &str,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         let mut instances = self.transaction.connections.several(connections);
         for instance in &mut instances {

@@ -15,12 +15,12 @@ use super::prepared::{Description, Prepared};
 use super::response::{Describe, Request, put_columns, relay, rows_of, without_position};
 use super::together::Spread;
 use super::{Execution, Executor};
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::filter::Filter;
 use crate::session::transaction::Kind;
 use crate::session::transaction::cursors::Cursor;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 /// Options of DECLARE in the syntax tree.
 const BINARY: i32 = 0x01;
@@ -94,7 +94,7 @@ impl Executor<'_> {
         &mut self,
         catalog: &Catalog,
         query: Request<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         let Some((start, cursor)) = &mut self.opening else { return Ok(String::new()) };
         cursor.shards = connections.iter().map(|connection| connection.shard).collect();
@@ -133,7 +133,7 @@ impl Executor<'_> {
         &mut self,
         catalog: &Catalog,
         query: Request<'_>,
-        home: Connection,
+        home: ConnectionKey,
     ) -> Result<String, QueryError> {
         let Some((start, cursor)) = &mut self.opening else { return Ok(String::new()) };
         let name = escape_identifier(&cursor.name);
@@ -154,10 +154,10 @@ impl Executor<'_> {
         self.transaction.cursors.get(name).cloned().unwrap_or_else(unknown)
     }
 
-    async fn cursor_connection(&mut self, cursor: &Cursor, shard: u16) -> Result<Connection, QueryError> {
+    async fn cursor_connection(&mut self, cursor: &Cursor, shard: u16) -> Result<ConnectionKey, QueryError> {
         Ok(self
             .transaction
-            .enter(&[shard], Access::Write, Needs { snapshot: false, time: cursor.timed })
+            .enter(&[shard], RunOn::Primary, Needs { snapshot: false, time: cursor.timed })
             .await?[0])
     }
 

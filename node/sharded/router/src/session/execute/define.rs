@@ -9,12 +9,12 @@ use quartet_plan::{Command, Creation, Statement, shared_time};
 use super::prepared::Prepared;
 use super::response::{Describe, rows_of, without_position};
 use super::{Execution, Executor};
-use crate::guard;
-use crate::guard::{Definition, Effort};
-use crate::instance::{Instance, QueryError, value_on_each};
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard;
+use crate::schema::guard::{Definition, Effort};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::{QueryError, ServerConnection, value_on_each};
 
 /// The guards accept the statement, because it runs on all shards.
 pub(super) const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
@@ -110,7 +110,7 @@ impl Executor<'_> {
             && (statement.scan.timed || before.timed);
         let connections = self
             .transaction
-            .enter(&shards, Access::Write, Needs { snapshot: command != Command::Lock, time })
+            .enter(&shards, RunOn::Primary, Needs { snapshot: command != Command::Lock, time })
             .await?;
         if is_checked {
             for instance in self.transaction.connections.several(&connections) {
@@ -202,7 +202,7 @@ impl Executor<'_> {
     /// Only the first shard's notices are forwarded, because all have the same.
     pub(super) async fn command_at(
         &mut self,
-        connection: Connection,
+        connection: ConnectionKey,
         statement: &Statement,
         share_time: bool,
     ) -> Result<String, QueryError> {
@@ -230,7 +230,7 @@ fn created_table(statement: &Statement) -> Option<&str> {
 }
 
 fn begin_scope(
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     statement: &Statement,
     catalog: &Catalog,
     plans_epoch: u64,
@@ -254,7 +254,7 @@ fn begin_scope(
 async fn check_new_columns(
     before: &Catalog,
     after: &Catalog,
-    others: &mut [&mut Instance],
+    others: &mut [&mut ServerConnection],
 ) -> Result<(), QueryError> {
     for table in after.sharded().filter_map(|oid| after.snapshot.relation(oid)) {
         let (Some(earlier), Some(shape)) =

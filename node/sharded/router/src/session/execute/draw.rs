@@ -21,9 +21,9 @@ use super::response::{Describe, Request, prepare_durable, relay, without_positio
 use super::spool::Spool;
 use super::{Execution, Executor, Planned};
 use crate::commit::{confirmed, confirmed_draws, gate, is_sync, steps_of_safe_commit};
-use crate::guard;
-use crate::instance::{Instance, QueryError};
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard;
+use crate::session::connections::{ConnectionKey, RunOn};
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// A sequence writes its advance to the WAL once for many values, maybe in another transaction that never commits. This
 /// makes the transaction one that has written on shard 0, so its commit waits until all earlier WAL is safe there.
@@ -85,7 +85,11 @@ impl Drawn {
 
 impl Executor<'_> {
     /// Before a statement that may use a sequence, on shard 0 and inside a transaction.
-    pub(super) fn secure_sequences(&mut self, effects: Effects, first: Connection) -> Result<(), QueryError> {
+    pub(super) fn secure_sequences(
+        &mut self,
+        effects: Effects,
+        first: ConnectionKey,
+    ) -> Result<(), QueryError> {
         if effects.has_any(Effects::SEQUENCE) {
             self.transaction.connections.get(first)?.queue(WRITE_WAL)?;
         }
@@ -111,7 +115,7 @@ impl Executor<'_> {
         // The two transactions would have different times.
         let statements = OneRow::new(planned, &evaluation, types.len())?.filter(|it| !it.parsed.scan.timed);
         let Some(OneRow { query, effects, insert, .. }) = statements else { return Ok(None) };
-        let Some(check) = self.check_in_request(planned, Connection::primary(0)) else { return Ok(None) };
+        let Some(check) = self.check_in_request(planned, ConnectionKey::primary(0)) else { return Ok(None) };
         self.describe_to_client(planned.execution).await?;
 
         let query = Request { number: None, sql: &query, types: &types, bind: &bind.with_results(vec![1]) };
@@ -142,7 +146,7 @@ impl Executor<'_> {
         version: u64,
     ) -> Result<Option<Drawn>, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
-        let home = self.transaction.enter(&[0], Access::Write, planned.needs()).await?[0];
+        let home = self.transaction.enter(&[0], RunOn::Primary, planned.needs()).await?[0];
         let instance = self.transaction.connections.get(home)?;
         instance.skip_responses().await?;
         instance.queue_begin("BEGIN")?;
@@ -183,7 +187,7 @@ impl Executor<'_> {
     ) -> Result<String, QueryError> {
         let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
         self.context.check_space(&[shard])?;
-        let connection = self.transaction.enter(&[shard], Access::Write, planned.needs()).await?[0];
+        let connection = self.transaction.enter(&[shard], RunOn::Primary, planned.needs()).await?[0];
         self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
         let oids = self.context.oids(catalog, shard).await?;
         let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
@@ -239,7 +243,10 @@ fn put_step(sql: &str, types: &[u32], bind: &Bind, out: &mut BytesMut) -> std::i
     frontend::execute("", 0, out)
 }
 
-async fn read_drawn(notices: &mut BytesMut, instance: &mut Instance) -> Result<Option<Drawn>, QueryError> {
+async fn read_drawn(
+    notices: &mut BytesMut,
+    instance: &mut ServerConnection,
+) -> Result<Option<Drawn>, QueryError> {
     let (mut drawn, mut rows) = (None, 0);
     // The first statement is the client's own text.
     let mut is_valid = false;

@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::fetch::{Filled, not_rewritable};
 use super::response::Request;
 use super::{Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 /// With no more rows than these in each source, the plan is not checked.
 const UNCHECKED_ROWS_MAX: u32 = 16;
@@ -25,7 +25,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         filled: &Filled,
-        reader: Connection,
+        reader: ConnectionKey,
     ) -> Result<Option<String>, QueryError> {
         let rows = filled.rows.iter().max().map_or(0, |rows| u32::try_from(*rows).unwrap_or(u32::MAX));
         let scan = &planned.execution.statement.scan;

@@ -8,8 +8,8 @@ use quartet_plan::{self as plan, Fetch, Strategy};
 
 use super::response::Describe;
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
+use crate::shards::connection::QueryError;
 
 impl Executor<'_> {
     /// `strategy` is `None` for one shard.
@@ -64,7 +64,7 @@ impl Executor<'_> {
             return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
         }
 
-        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        let connections = self.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
         let readers =
             if matches!(strategy, Some(Strategy::Broadcast)) { &connections } else { &connections[..1] };
         let text =

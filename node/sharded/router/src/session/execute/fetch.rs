@@ -12,9 +12,9 @@ use super::replan::may_lock_targets;
 use super::response::{Describe, Request, relay};
 use super::sources::{Arrived, can_read_twice, uses_of_definitions};
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
-use crate::interrupts::Interrupt;
-use crate::session::connections::Connection;
+use crate::control::interrupts::Interrupt;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 /// How many more rows a sorted join gets if the first ones were too few. After that, it gets all.
 const SPARE_ROWS: usize = 500;
@@ -48,9 +48,9 @@ pub(super) struct Fetching<'a> {
     sql: &'a str,
     pub(super) types: &'a [u32],
     /// The connections to the statement's shards. The first has the tables that are not sharded.
-    pub(super) connections: &'a [Connection],
+    pub(super) connections: &'a [ConnectionKey],
     /// The connections that will run the statement.
-    pub(super) readers: &'a [Connection],
+    pub(super) readers: &'a [ConnectionKey],
     described: HashMap<String, Vec<Column>>,
     /// Replaces the schema of the catalog.
     schema: Option<Schema>,
@@ -81,7 +81,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         types: &[u32],
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         let statement = planned.execution.statement;
         let sql = self.with_shared_time(statement)(statement.text.clone());
@@ -146,7 +146,7 @@ impl Executor<'_> {
     pub(super) fn set_reporting(
         &mut self,
         planned: Planned<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         is_on: bool,
     ) -> Result<(), QueryError> {
         for connection in connections.iter().filter(|_| planned.execution.statement.reads_statistics()) {
@@ -165,7 +165,7 @@ impl Executor<'_> {
         planned: Planned<'_>,
         sql: &str,
         types: &[u32],
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<Filled, QueryError> {
         let mut fetching = self.plan_fetch(planned, sql, types, connections, &connections[..1]).await?;
         if may_lock_targets(planned) {
@@ -192,7 +192,7 @@ impl Executor<'_> {
         planned: Planned<'_>,
         proof: &str,
         filled: &Filled,
-        home: Connection,
+        home: ConnectionKey,
     ) -> Result<bool, QueryError> {
         let restore = self.avoid_loops(planned, filled, home).await?;
         let instance = self.transaction.connections.get(home)?;
@@ -213,8 +213,8 @@ impl Executor<'_> {
         planned: Planned<'a>,
         sql: &'a str,
         types: &'a [u32],
-        connections: &'a [Connection],
-        readers: &'a [Connection],
+        connections: &'a [ConnectionKey],
+        readers: &'a [ConnectionKey],
     ) -> Result<Fetching<'a>, QueryError> {
         check_settings(planned)?;
 

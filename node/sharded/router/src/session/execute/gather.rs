@@ -21,9 +21,9 @@ use super::response::{
 use super::sources::can_read_twice;
 use super::together::Spread;
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 /// Larger results are read again as fetched rows, which the router does not hold. Not all rows can be locked that way.
 const MERGED_BYTES_MAX: usize = 16 << 20;
@@ -39,7 +39,7 @@ impl Executor<'_> {
         let description = self.describe_to_client(planned.execution).await?;
         let is_own = !self.transaction.is_open();
         let mark = self.client.mark();
-        let mut access = self.access(planned.plan.reads);
+        let mut run_on = self.run_on(planned.plan.reads);
 
         self.check_cursor_on_statistics(planned, strategy)?;
         if self.must_fetch_instead(planned, strategy, &description) {
@@ -54,12 +54,12 @@ impl Executor<'_> {
         loop {
             let is_fetched = matches!(strategy, Strategy::Fetched);
             let may_write = is_fetched && !planned.plan.reads;
-            self.transaction.begin(if may_write { Kind::Statement } else { Kind::Read(access) });
+            self.transaction.begin(if may_write { Kind::Statement } else { Kind::Read(run_on) });
             let missing_home = (is_fetched && shards.first() != Some(&0)).then_some(0);
             let shards: Vec<u16> = missing_home.into_iter().chain(shards.iter().copied()).collect();
 
             let read =
-                self.gather_once(planned, strategy, &description, &shards, access, tables.as_deref()).await;
+                self.gather_once(planned, strategy, &description, &shards, run_on, tables.as_deref()).await;
             let has_locked = std::mem::take(&mut self.has_locked);
             let error = match read {
                 // LOCK needs a privilege on the whole table, and the query only on its columns.
@@ -92,7 +92,7 @@ impl Executor<'_> {
                 return Err(error);
             }
             self.transaction.roll_back(self.client).await;
-            access = Access::Write;
+            run_on = RunOn::Primary;
         }
     }
 
@@ -103,16 +103,16 @@ impl Executor<'_> {
         strategy: &Strategy,
         description: &Description,
         shards: &[u16],
-        access: Access,
+        run_on: RunOn,
         tables: Option<&str>,
     ) -> Result<String, QueryError> {
         let is_fetched = matches!(strategy, Strategy::Fetched);
         if let Some(tables) = tables.filter(|_| is_fetched) {
-            self.transaction.lock_for_snapshot(shards, access, tables).await?;
+            self.transaction.lock_for_snapshot(shards, run_on, tables).await?;
             self.has_locked = true;
         }
 
-        let connections = self.transaction.enter(shards, access, planned.needs()).await?;
+        let connections = self.transaction.enter(shards, run_on, planned.needs()).await?;
         if !may_lock_targets(planned) && (is_fetched || !self.checks_at_start(planned)) {
             self.confirm_catalog(planned, &connections).await?;
         }
@@ -206,7 +206,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         request: Request<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         let requests = vec![request; connections.len()];
         let unchecked = self.checks_at_start(planned).then_some(planned);
@@ -224,7 +224,7 @@ impl Executor<'_> {
     }
 
     /// Rows are locked in the order of the shards, so that equal statements do not deadlock.
-    async fn take_turn(&mut self, planned: Planned<'_>, connection: Connection) -> Result<(), QueryError> {
+    async fn take_turn(&mut self, planned: Planned<'_>, connection: ConnectionKey) -> Result<(), QueryError> {
         if planned.execution.statement.scan.locks {
             Request::execute(self.transaction.connections.get(connection)?).await?;
         }
@@ -236,7 +236,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         description: &Description,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         let Execution { statement, bind, .. } = planned.execution;
         let sql = self.with_shared_time(statement)(statement.text.clone());
@@ -273,7 +273,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         request: Request<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         self.set_reporting(planned, connections, true)?;
 
@@ -300,7 +300,7 @@ impl Executor<'_> {
         planned: Planned<'_>,
         merge: &Merge,
         description: &Description,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         let is_trial = merge.computes_unused_rows() && self.begin_trial(planned, connections)?;
         let merged = self.merge(planned, merge, description, connections).await;
@@ -316,7 +316,7 @@ impl Executor<'_> {
         planned: Planned<'_>,
         merge: &Merge,
         description: &Description,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
         let timed = self.with_shared_time(statement);

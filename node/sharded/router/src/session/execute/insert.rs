@@ -18,10 +18,10 @@ use super::modify::Part;
 use super::replan::may_lock_targets;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
 use super::{Execution, Executor, Planned};
-use crate::guard;
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard;
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 /// The rows, and for RETURNING their original positions, by the shards that get them.
 type Spools = BTreeMap<Vec<u16>, (Spool, Vec<usize>)>;
@@ -127,7 +127,7 @@ impl Executor<'_> {
             let is_full = spools.values().map(|(spool, _)| spool.held_bytes).sum::<usize>() > HELD_BYTES_MAX;
             for (shards, (spool, _)) in &mut spools {
                 if is_full || (!has_more && spool.stored.batches > 0) {
-                    let readers = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+                    let readers = self.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
                     self.store(spool, planned.catalog, &readers).await?;
                 }
             }
@@ -148,7 +148,7 @@ impl Executor<'_> {
         planned: Planned<'_>,
         sql: &str,
         types: &[u32],
-    ) -> Result<(Filled, Connection, Effects), QueryError> {
+    ) -> Result<(Filled, ConnectionKey, Effects), QueryError> {
         let Planned { execution, catalog, .. } = planned;
         let query = plan::read_one(sql)?;
         let plan = plan::plan(&catalog.schema, &query)?;

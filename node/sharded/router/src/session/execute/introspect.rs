@@ -5,9 +5,9 @@ use quartet_plan::{Action, Statement, without_database_of_catalogs};
 use super::prepared::Prepared;
 use super::response::without_position;
 use super::{Execution, Executor};
-use crate::guard;
-use crate::instance::QueryError;
+use crate::schema::guard;
 use crate::session::filter::Filter;
+use crate::shards::connection::QueryError;
 
 impl Executor<'_> {
     /// A shard's own Service shows everything.

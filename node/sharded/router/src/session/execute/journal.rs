@@ -8,11 +8,11 @@ use serde::Deserialize;
 use super::define::{BEGIN_SCOPE, END_SCOPE, LOCK_DEFINITIONS, REPEATED};
 use super::response::without_position;
 use super::{Executor, Planned, may_commit};
-use crate::guard::Definition;
-use crate::instance::{Instance, QueryError};
-use crate::pool::SettingValues;
+use crate::schema::guard::Definition;
 use crate::session::connections::settings::set_sql;
 use crate::session::transaction::Kind;
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::pool::SettingValues;
 
 const CLOSE: &str = "SET LOCAL quartet.journal = ''";
 
@@ -81,7 +81,7 @@ impl Executor<'_> {
     }
 }
 
-async fn repeat(instance: &mut Instance, commands: &[String]) -> Result<(), QueryError> {
+async fn repeat(instance: &mut ServerConnection, commands: &[String]) -> Result<(), QueryError> {
     let own =
         instance.value(&format!("{BEGIN_SCOPE}; {REPEATED}; SELECT quartet.definition_settings()")).await?;
     instance.distrust_plans();

@@ -4,10 +4,10 @@ use bytes::BytesMut;
 use quartet_pgwire::{Backend, Frame, Frontend, Reader, SqlError};
 
 use super::Executor;
-use crate::instance::QueryError;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 /// The OIDs of `lo_create`, `lowrite` and `lo_creat`.
 const ADDING: [u32; 3] = [715, 955, 957];
@@ -29,7 +29,7 @@ impl Executor<'_> {
         }
         self.transaction.begin(Kind::Statement);
         let home =
-            self.transaction.enter(&home, Access::Write, Needs { snapshot: true, time: false }).await?[0];
+            self.transaction.enter(&home, RunOn::Primary, Needs { snapshot: true, time: false }).await?[0];
         let (instance, mut request, mut response) =
             (self.transaction.connections.get(home)?, BytesMut::new(), Vec::new());
         call.write(&mut request);

@@ -7,8 +7,8 @@ use quartet_pgwire::{Field, SqlError, field_of};
 use quartet_plan::Effects;
 
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
+use crate::shards::connection::QueryError;
 
 /// So many values of a sequence are taken one by one, which leaves no gap. Then their number doubles.
 const SINGLE_VALUES: usize = 8;
@@ -35,7 +35,7 @@ impl Executor<'_> {
         // The statement must run to its end before it is checked.
         let bind = &planned.execution.bind.and(Vec::new());
         let planned = Planned { execution: Execution { bind, ..planned.execution }, ..planned };
-        let connection = self.transaction.enter(&[shard], Access::Write, planned.needs()).await?[0];
+        let connection = self.transaction.enter(&[shard], RunOn::Primary, planned.needs()).await?[0];
         self.transaction.before_code(
             &[connection],
             planned.execution.statement,
@@ -51,16 +51,16 @@ impl Executor<'_> {
             .get(connection)?
             .queue(&format!("SET LOCAL quartet.lending = {identities}; SAVEPOINT quartet_loan"))?;
 
-        let was_in_parts = std::mem::replace(&mut self.client.in_parts, true);
+        let held_output = std::mem::replace(&mut self.client.holds_output, true);
         let done = self.run_until_enough(planned, connection).await;
-        self.client.in_parts = was_in_parts;
+        self.client.holds_output = held_output;
         done
     }
 
     async fn run_until_enough(
         &mut self,
         planned: Planned<'_>,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<String, QueryError> {
         let mut loans = Loans::new();
         let mark = self.client.mark();

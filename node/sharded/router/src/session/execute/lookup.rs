@@ -7,8 +7,8 @@ use quartet_plan::Lookup;
 
 use super::response::{Request, is_undefined, relay};
 use super::{Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 impl Executor<'_> {
     /// Outside of a transaction. `None` if the client's text must run, because it would fail differently or not at all.
@@ -16,7 +16,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         lookup: &Lookup,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<Option<String>, QueryError> {
         let Lookup { sql, types, bind } = lookup;
         let number = BuildHasherDefault::<DefaultHasher>::new().hash_one((

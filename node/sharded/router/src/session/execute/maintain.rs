@@ -11,10 +11,10 @@ use quartet_plan::{ConcurrentIndex, Statement};
 use super::Executor;
 use super::response::without_position;
 use crate::commit::confirmed;
-use crate::guard::indexes::{Indexes, check_rebuilt, incomplete};
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard::indexes::{Indexes, check_rebuilt, incomplete};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 const NEEDS: Needs = Needs { snapshot: true, time: false };
 
@@ -54,7 +54,7 @@ impl<'a> Executor<'a> {
         wanted: &ConcurrentIndex,
     ) -> Result<String, QueryError> {
         let indexes = self.indexes();
-        let home = self.transaction.enter(&[0], Access::Write, NEEDS).await?[0];
+        let home = self.transaction.enter(&[0], RunOn::Primary, NEEDS).await?[0];
         let find_table =
             format!("SELECT pg_catalog.to_regclass({})::pg_catalog.oid", escape_literal(&wanted.table));
         let table = self.transaction.connections.get(home)?.value(&find_table).await?.parse().unwrap_or(0);
@@ -123,7 +123,7 @@ impl<'a> Executor<'a> {
         shards: &[u16],
         invalid: &[String],
     ) -> Result<(), QueryError> {
-        let connections: Vec<_> = shards.iter().copied().map(Connection::primary).collect();
+        let connections: Vec<_> = shards.iter().copied().map(ConnectionKey::primary).collect();
         check_rebuilt(&mut self.transaction.connections.several(&connections), invalid).await
     }
 
@@ -141,7 +141,7 @@ impl<'a> Executor<'a> {
     }
 
     async fn maintain_one(&mut self, statement: &Statement, shard: u16) -> Result<String, QueryError> {
-        let connection = self.transaction.enter(&[shard], Access::Write, NEEDS).await?[0];
+        let connection = self.transaction.enter(&[shard], RunOn::Primary, NEEDS).await?[0];
         if self.context.direct.is_none() {
             let catalog = self.catalog().await?;
             self.transaction.connections.get(connection)?.forget_old_plans(catalog.snapshot.fingerprint);

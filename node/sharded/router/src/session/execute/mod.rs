@@ -82,7 +82,7 @@ use quartet_plan::{
     self as plan, Action, Effects, Keys, Parameters, Plan, Route, Schema, Statement, Strategy,
 };
 
-use self::parts::Source;
+use self::parts::ShardPortal;
 use self::prepared::Prepared;
 use self::response::{Describe, is_refusal, without_position};
 use super::client::Client;
@@ -90,8 +90,8 @@ use super::context::Context;
 use super::transaction::cursors::Cursor;
 use super::transaction::participants::Needs;
 use super::transaction::{Kind, Transaction};
-use crate::guard;
-use crate::instance::QueryError;
+use crate::schema::guard;
+use crate::shards::connection::QueryError;
 
 /// The parts of a session that a statement needs. `protocol` makes a new one for each call.
 pub(super) struct Executor<'a> {
@@ -101,7 +101,7 @@ pub(super) struct Executor<'a> {
     /// Names of the temporary relations that the session may have on shard 0.
     temporary: &'a mut BTreeSet<String>,
     /// The portals that the statement leaves open on the shards, for a result that is read in parts.
-    opened: &'a mut Vec<Source>,
+    shard_portals: &'a mut Vec<ShardPortal>,
     /// While the query of a DECLARE is routed: the text before the query, and the cursor.
     opening: Option<(String, Cursor)>,
     /// While a statement runs for EXPLAIN ANALYZE.
@@ -150,14 +150,14 @@ impl<'a> Executor<'a> {
         client: &'a mut Client,
         transaction: &'a mut Transaction,
         temporary: &'a mut BTreeSet<String>,
-        opened: &'a mut Vec<Source>,
+        shard_portals: &'a mut Vec<ShardPortal>,
     ) -> Self {
         Self {
             context,
             client,
             transaction,
             temporary,
-            opened,
+            shard_portals,
             opening: None,
             analysis: None,
             has_locked: false,

@@ -13,9 +13,9 @@ use super::response::{
 };
 use super::together::Spread;
 use super::{Execution, Executor, Planned};
-use crate::instance::{Instance, QueryError};
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// The triggers of reference tables accept changes, and add them to the digest.
 pub(super) const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
@@ -78,7 +78,7 @@ impl Executor<'_> {
         self.transaction.begin(Kind::Statement);
 
         let filled = Filled::new(self.with_shared_time(statement)(self.last_step(sql)), types, bind);
-        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        let connections = self.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
         self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
 
         let router = self.context.router.clone();
@@ -134,7 +134,7 @@ impl Executor<'_> {
             self.context.check_space(&shards)?;
         }
 
-        let connections = self.transaction.enter(&shards, Access::Write, planned.needs()).await?;
+        let connections = self.transaction.enter(&shards, RunOn::Primary, planned.needs()).await?;
         self.transaction.before_code(
             &connections,
             execution.statement,
@@ -225,7 +225,7 @@ pub(super) fn is_broadcast_with_rows(planned: Planned<'_>, strategy: &Strategy) 
 
 /// Sends the request, and returns `None` when `quartet.started` has run. If the statement ends without that, returns its response.
 async fn start(
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     request: Request<'_>,
     oids: &Oids,
 ) -> Result<Option<Buffered>, QueryError> {

@@ -4,15 +4,15 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_plan::Schema;
 
 use super::{Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 impl Executor<'_> {
     /// The schema for a statement with such names. They are unsharded, so `first` must be shard 0.
     pub(super) async fn resolve_namesakes(
         &mut self,
         planned: Planned<'_>,
-        first: Connection,
+        first: ConnectionKey,
     ) -> Result<Option<Schema>, QueryError> {
         let Planned { execution, catalog, .. } = planned;
         let names = Vec::from_iter(catalog.schema.namesakes(&execution.statement.scan));
@@ -39,7 +39,7 @@ impl Executor<'_> {
     pub(super) async fn relation_oids(
         &mut self,
         names: &[&(String, String)],
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<Vec<Option<u32>>, QueryError> {
         let mut list = Vec::new();
         for (schema, name) in names {

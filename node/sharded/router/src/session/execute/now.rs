@@ -8,10 +8,10 @@ use quartet_plan::{self as plan, is_now_input, now_literals};
 
 use super::prepared::Prepared;
 use super::{Execution, Executor};
-use crate::instance::QueryError;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 const TIME_TYPES: [Type; 5] = [Type::DATE, Type::TIME, Type::TIMESTAMP, Type::TIMESTAMPTZ, Type::TIMETZ];
 /// Each literal needs a request to a shard.
@@ -42,7 +42,7 @@ impl Executor<'_> {
             self.transaction.any_participant().await?.shard
         };
         let connection =
-            self.transaction.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
+            self.transaction.enter(&[shard], RunOn::Primary, Needs { snapshot: true, time: false }).await?[0];
         let time = self.transaction.transaction_time().await?.replace('T', " ");
 
         let parameters: Vec<usize> = parameters_with_now(bind).collect();
@@ -64,7 +64,7 @@ impl Executor<'_> {
     /// A literal is a time if PostgreSQL rejects another word in its place as one.
     async fn is_time(
         &mut self,
-        connection: Connection,
+        connection: ConnectionKey,
         text: &str,
         literal: &Range<usize>,
         types: &[u32],

@@ -11,10 +11,10 @@ use super::response::{
 };
 use super::{Execution, Executor, Planned, draw, may_commit};
 use crate::commit::{confirmed, is_sync};
-use crate::instance::{QueryError, outcome_unknown};
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::Kind;
-use crate::topology::Role;
+use crate::shards::connection::{QueryError, outcome_unknown};
+use crate::shards::topology::Role;
 
 /// How often a read is tried if it loses its connection.
 const TRIES_MAX: u32 = 3;
@@ -38,7 +38,7 @@ impl Executor<'_> {
             }
         }
 
-        let mut access = self.access(plan.reads);
+        let mut run_on = self.run_on(plan.reads);
         let mut needs = planned.needs();
         needs.snapshot = execution.statement.action != Action::FirstShard;
         // The values that a SELECT draws from sequences may go to another shard: see `draw`.
@@ -52,7 +52,7 @@ impl Executor<'_> {
 
         let mut tries = 0;
         loop {
-            let connection = self.transaction.enter(&[shard], access, needs).await?[0];
+            let connection = self.transaction.enter(&[shard], run_on, needs).await?[0];
             if draws {
                 self.secure_sequences(plan.effects, connection)?;
             }
@@ -79,7 +79,7 @@ impl Executor<'_> {
                 return Err(error);
             }
             if is_replica_late {
-                access = Access::Write;
+                run_on = RunOn::Primary;
             }
         }
     }
@@ -88,7 +88,7 @@ impl Executor<'_> {
     pub(super) async fn run_at(
         &mut self,
         planned: Planned<'_>,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<String, QueryError> {
         let Planned { execution: Execution { prepared, statement, describe, .. }, catalog, plan } = planned;
         if connection.role == Role::Replica {
@@ -168,7 +168,7 @@ impl Executor<'_> {
     fn must_confirm_columns(
         &mut self,
         planned: Planned<'_>,
-        connection: Connection,
+        connection: ConnectionKey,
         number: Option<u64>,
     ) -> bool {
         // PostgreSQL checks the columns only of statements that it has prepared itself.

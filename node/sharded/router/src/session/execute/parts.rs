@@ -11,14 +11,14 @@ use quartet_plan::catalog::Oids;
 use super::response::{Request, relay};
 use super::together::Spread;
 use super::{Executor, Planned};
-use crate::instance::QueryError;
 use crate::session::client::FLUSH_BYTES;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 /// A portal of one shard. It is closed after this was dropped.
-pub(in crate::session) struct Source {
-    connection: Connection,
+pub(in crate::session) struct ShardPortal {
+    connection: ConnectionKey,
     name: Arc<str>,
     oids: Arc<Oids>,
 }
@@ -37,7 +37,7 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         request: Request<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<String, QueryError> {
         static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
         let name: Arc<str> = format!("quartet_{}", LAST_NUMBER.fetch_add(1, Ordering::Relaxed)).into();
@@ -49,10 +49,10 @@ impl Executor<'_> {
         for connection in connections {
             let oids = self.context.oids(planned.catalog, connection.shard).await?;
             self.transaction.connections.get(*connection)?.close_portal_after(&name);
-            sources.push(Source { connection: *connection, name: name.clone(), oids });
+            sources.push(ShardPortal { connection: *connection, name: name.clone(), oids });
         }
 
-        if let [Source { connection, oids, .. }] = &sources[..] {
+        if let [ShardPortal { connection, oids, .. }] = &sources[..] {
             let check = self.check_in_request(planned, *connection);
             let instance = self.transaction.connections.get(*connection)?;
             request.send_checked(instance, oids, false, check, planned.execution.describe).await?;
@@ -61,22 +61,22 @@ impl Executor<'_> {
             let requests = vec![request; connections.len()];
             self.bind_together(Spread::new(planned.catalog, &requests, connections), false).await?;
         }
-        *self.opened = sources;
+        *self.shard_portals = sources;
         Ok("SELECT 0".into())
     }
 
     /// Sends up to `limit` rows, or all for 0, and returns their number. Removes the sources that have ended.
     pub(in crate::session) async fn send_from(
         &mut self,
-        sources: &mut Vec<Source>,
+        sources: &mut Vec<ShardPortal>,
         limit: u32,
     ) -> Result<u64, QueryError> {
         let mut rows = 0;
-        while let Some(Source { connection, name, oids }) = sources.first()
+        while let Some(ShardPortal { connection, name, oids }) = sources.first()
             && (limit == 0 || rows < limit.into())
         {
             self.transaction
-                .enter(&[connection.shard], Access::Write, Needs { snapshot: false, time: false })
+                .enter(&[connection.shard], RunOn::Primary, Needs { snapshot: false, time: false })
                 .await?;
 
             let left = u64::from(limit).saturating_sub(rows);

@@ -14,10 +14,10 @@ use quartet_plan::{self as plan, Column, Plan, Statement};
 
 use super::Executor;
 use super::response::{changed_result, columns, may_be_from_delay};
-use crate::instance::{Instance, QueryError};
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::transaction::participants::Needs;
-use crate::topology::Role;
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::topology::Role;
 
 /// Set in the numbers of statements that sessions share.
 const SHARED: u64 = 1 << 63;
@@ -138,7 +138,12 @@ impl Executor<'_> {
 
         let connection = match self.transaction.first_participant() {
             Some(first) => first,
-            None => self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?,
+            None => {
+                self.transaction
+                    .connections
+                    .connection(self.context.any_shard(), RunOn::ReplicaAllowed)
+                    .await?
+            }
         };
         match self.ask_at(connection, text, &[], &Catalog::default()).await {
             Err(QueryError::Postgres(body)) if !field_of(&body, Field::Position).is_empty() => {
@@ -273,7 +278,7 @@ impl Executor<'_> {
         let description = Arc::new(if self.may_use_temporary(statement) {
             let home = self
                 .transaction
-                .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time: false })
+                .enter(&[self.context.home()], RunOn::Primary, Needs { snapshot: true, time: false })
                 .await?[0];
             self.ask_at(home, &statement.text, &prepared.types(), &catalog).await?
         } else {
@@ -303,23 +308,23 @@ impl Executor<'_> {
                 distributed.filter(|name| catalog.schema.table(name).is_some()).collect();
             let shard = self.transaction.first_shard_with(&distributed).unwrap_or(first.shard);
             let needs = Needs { snapshot: true, time: false };
-            let connections = self.transaction.enter(&[shard], Access::Write, needs).await?;
+            let connections = self.transaction.enter(&[shard], RunOn::Primary, needs).await?;
             return self.ask_at(connections[0], sql, types, catalog).await;
         }
 
-        let mut access = self.access(!self.transaction.is_open());
+        let mut run_on = self.run_on(!self.transaction.is_open());
         let mut tries = 0;
         loop {
             let shard = self.transaction.connections.nearest_shard();
-            let connection = self.transaction.connections.connection(shard, access).await?;
+            let connection = self.transaction.connections.connection(shard, run_on).await?;
             if connection.role == Role::Replica && !self.may_describe_on(connection, catalog).await {
-                access = Access::Write;
+                run_on = RunOn::Primary;
                 continue;
             }
 
             match self.ask_at(connection, sql, types, catalog).await {
                 Err(error) if connection.role == Role::Replica && may_be_from_delay(&error) => {
-                    access = Access::Write;
+                    run_on = RunOn::Primary;
                 }
                 Err(QueryError::ConnectionLost(_)) if tries < 2 => tries += 1,
                 described => return described,
@@ -328,7 +333,7 @@ impl Executor<'_> {
     }
 
     /// A replica that lacks DDL of the catalog would describe other columns than a primary returns.
-    async fn may_describe_on(&mut self, replica: Connection, catalog: &Catalog) -> bool {
+    async fn may_describe_on(&mut self, replica: ConnectionKey, catalog: &Catalog) -> bool {
         let has_primary = self.context.router.shards.topology.primary(replica.shard).is_some();
         !has_primary || self.has_replayed(replica, catalog).await.unwrap_or(false)
     }
@@ -336,7 +341,7 @@ impl Executor<'_> {
     /// Lets the instance of this connection describe `sql`.
     pub(super) async fn ask_at(
         &mut self,
-        connection: Connection,
+        connection: ConnectionKey,
         sql: &str,
         types: &[u32],
         catalog: &Catalog,
@@ -365,7 +370,10 @@ impl Executor<'_> {
 }
 
 impl Description {
-    pub(in crate::session) async fn read(instance: &mut Instance, oids: &Oids) -> Result<Self, QueryError> {
+    pub(in crate::session) async fn read(
+        instance: &mut ServerConnection,
+        oids: &Oids,
+    ) -> Result<Self, QueryError> {
         let mut description = Self::default();
         while let Some(frame) = instance.next_message().await? {
             match frame.tag {

@@ -30,11 +30,11 @@ use quartet_plan::{Effects, Parameters, Route};
 
 use super::response::is_refusal;
 use super::{Execution, Executor, Planned, may_commit};
-use crate::guard;
-use crate::instance::QueryError;
+use crate::schema::guard;
 use crate::session::client::Mark;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 /// A statement that is its own transaction gives up its locks after each of these attempts. Then it keeps them, as it
 /// would in a client's transaction.
@@ -238,7 +238,7 @@ impl Executor<'_> {
             self.transaction.roll_back(self.client).await;
         }
         execution.prepared.doubt_description(start.is_described);
-        self.opened.clear();
+        self.shard_portals.clear();
         true
     }
 
@@ -325,9 +325,9 @@ impl Executor<'_> {
         self.attempt.as_ref()?.catalog.clone()
     }
 
-    pub(super) fn access(&self, only_reads: bool) -> Access {
+    pub(super) fn run_on(&self, only_reads: bool) -> RunOn {
         let avoids_replicas = self.attempt.as_ref().is_some_and(|attempt| attempt.avoids_replicas);
-        if only_reads && !avoids_replicas { Access::Read } else { Access::Write }
+        if only_reads && !avoids_replicas { RunOn::ReplicaAllowed } else { RunOn::Primary }
     }
 
     fn attempt(&mut self) -> &mut Attempt {

@@ -7,8 +7,8 @@ use quartet_plan::Column;
 use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::commit::DURABLE;
-use crate::instance::{CatalogCheck, Instance, QueryError};
 use crate::session::client::{Client, FLUSH_BYTES};
+use crate::shards::connection::{CatalogCheck, QueryError, ServerConnection};
 
 /// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
 pub(super) const BUFFER_LIMIT: usize = 64 << 20;
@@ -35,7 +35,7 @@ impl Request<'_> {
     /// Sends the whole request. With `durable`, the statement is its own transaction, whose commit must wait for a replica.
     pub(super) async fn send(
         &self,
-        instance: &mut Instance,
+        instance: &mut ServerConnection,
         oids: &Oids,
         durable: bool,
     ) -> Result<(), QueryError> {
@@ -45,7 +45,7 @@ impl Request<'_> {
     /// Like [`Self::send`]. The check runs when the statement has its locks, and before it is executed.
     pub(super) async fn send_checked(
         &self,
-        instance: &mut Instance,
+        instance: &mut ServerConnection,
         oids: &Oids,
         durable: bool,
         check: Option<CatalogCheck>,
@@ -76,7 +76,7 @@ impl Request<'_> {
     /// Adds its messages to a request.
     pub(super) fn put(
         &self,
-        instance: &mut Instance,
+        instance: &mut ServerConnection,
         oids: &Oids,
         is_prepared: bool,
         check: Option<CatalogCheck>,
@@ -101,7 +101,7 @@ impl Request<'_> {
     }
 
     /// The first of three steps in a transaction. It takes the locks on the tables.
-    pub(super) async fn parse(&self, instance: &mut Instance, oids: &Oids) -> Result<(), QueryError> {
+    pub(super) async fn parse(&self, instance: &mut ServerConnection, oids: &Oids) -> Result<(), QueryError> {
         let mut out = BytesMut::new();
         self.put_parse(oids, &mut out)?;
         exchange(instance, out).await
@@ -110,7 +110,7 @@ impl Request<'_> {
     /// The second step. It takes the snapshot of a SELECT.
     pub(in crate::session) async fn bind(
         &self,
-        instance: &mut Instance,
+        instance: &mut ServerConnection,
         oids: &Oids,
     ) -> Result<(), QueryError> {
         let mut out = BytesMut::new();
@@ -119,7 +119,7 @@ impl Request<'_> {
     }
 
     /// The last step. The caller reads the response.
-    pub(super) async fn execute(instance: &mut Instance) -> Result<(), QueryError> {
+    pub(super) async fn execute(instance: &mut ServerConnection) -> Result<(), QueryError> {
         let mut out = BytesMut::new();
         put_execute(&mut out)?;
         frontend::sync(&mut out);
@@ -132,7 +132,7 @@ impl Request<'_> {
 }
 
 /// Lets the instance run [`DURABLE`] without another request.
-pub(super) async fn prepare_durable(instance: &mut Instance) -> Result<(), QueryError> {
+pub(super) async fn prepare_durable(instance: &mut ServerConnection) -> Result<(), QueryError> {
     if !instance.prepared.contains(&DURABLE_NUMBER) {
         let request =
             Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
@@ -147,7 +147,7 @@ fn put_execute(out: &mut BytesMut) -> std::io::Result<()> {
     frontend::execute("", 0, out)
 }
 
-async fn exchange(instance: &mut Instance, mut request: BytesMut) -> Result<(), QueryError> {
+async fn exchange(instance: &mut ServerConnection, mut request: BytesMut) -> Result<(), QueryError> {
     frontend::sync(&mut request);
     instance.send(&request).await?;
     instance.rows().await.map(drop)
@@ -173,7 +173,7 @@ pub(super) enum Until {
 /// Forwards rows to the client, and returns the command tag.
 pub(super) fn relay(
     client: &mut Client,
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     oids: &Oids,
     number: Option<u64>,
     describe: Describe,
@@ -185,7 +185,7 @@ pub(super) fn relay(
 pub(super) async fn relay_until(
     until: Until,
     client: &mut Client,
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     oids: &Oids,
     number: Option<u64>,
     describe: Describe,
@@ -233,7 +233,7 @@ pub(super) async fn relay_until(
         if fits && (frame.tag != Backend::RowDescription || describe != Describe::Nothing) {
             frame.write(&mut client.out);
         }
-        if client.in_parts {
+        if client.holds_output {
             fits = client.out.len() <= BUFFER_LIMIT;
         } else if client.out.len() > FLUSH_BYTES {
             client.flush().await?;
@@ -261,7 +261,7 @@ pub(super) struct Buffered {
 /// Reads a whole response. `space_left`: remaining bytes of [`BUFFER_LIMIT`], which applies to all responses together.
 pub(super) async fn buffer(
     notices: &mut BytesMut,
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     oids: &Oids,
     space_left: &mut usize,
 ) -> Result<Buffered, QueryError> {
@@ -337,7 +337,7 @@ pub(super) fn rows_of(tag: &str) -> u64 {
 }
 
 /// Spares the commit from asking whether the transaction has written.
-pub(super) fn note_tag(instance: &mut Instance, catalog: &Catalog, tag: &str) {
+pub(super) fn note_tag(instance: &mut ServerConnection, catalog: &Catalog, tag: &str) {
     let changes = ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| tag.starts_with(word));
     instance.has_written |=
         changes && rows_of(tag) > 0 && instance.is_busy() && catalog.snapshot.defers_nothing;

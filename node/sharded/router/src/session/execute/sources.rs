@@ -18,8 +18,8 @@ use super::response::Request;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
 use super::together::Spread;
 use super::{Executor, Planned};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 /// After this many attempts, the sources are read without restrictions.
 const ATTEMPTS_MAX: usize = 4;
@@ -41,7 +41,7 @@ pub(super) struct Arrived {
 struct Portal {
     bind: Bind,
     /// The connections that may have more rows.
-    open: Vec<Connection>,
+    open: Vec<ConnectionKey>,
 }
 
 /// One attempt to read all sources.
@@ -79,7 +79,7 @@ impl<'a> Reading<'a> {
     }
 
     /// The query for those of the sources that have rows on this connection.
-    fn query(&self, sources: &[usize], connection: Connection) -> Option<Filled> {
+    fn query(&self, sources: &[usize], connection: ConnectionKey) -> Option<Filled> {
         let Fetching { plan, connections, types, planned, .. } = self.fetching;
         let mut own = sources.to_vec();
         own.retain(|at| plan.sources[*at].is_sharded || connection == connections[0]);
@@ -123,7 +123,7 @@ impl Executor<'_> {
     async fn try_restrictions<'a>(&mut self, whole: &Reading<'a>) -> Result<Option<Reading<'a>>, QueryError> {
         let Fetching { planned, connections, .. } = *whole.fetching;
         if !self.has_locked {
-            let (readers, queries): (Vec<Connection>, Vec<Filled>) = connections
+            let (readers, queries): (Vec<ConnectionKey>, Vec<Filled>) = connections
                 .iter()
                 .filter_map(|connection| Some((*connection, whole.query(&whole.needed(), *connection)?)))
                 .unzip();
@@ -251,7 +251,7 @@ impl Executor<'_> {
     ) -> Result<Portal, QueryError> {
         let Fetching { planned, connections, .. } = reading.fetching;
         let bind = in_portal(Bind::default());
-        let (open, mut queries): (Vec<Connection>, Vec<Filled>) = connections
+        let (open, mut queries): (Vec<ConnectionKey>, Vec<Filled>) = connections
             .iter()
             .filter_map(|connection| Some((*connection, reading.query(sources, *connection)?)))
             .unzip();
@@ -293,7 +293,7 @@ impl Executor<'_> {
 
         // Rows are locked in the order of the shards, so that equal statements do not deadlock.
         let count = if execution.statement.scan.locks { 1 } else { portal.open.len() };
-        let asked: Vec<Connection> = portal.open.iter().take(count).copied().collect();
+        let asked: Vec<ConnectionKey> = portal.open.iter().take(count).copied().collect();
         for connection in &asked {
             request_rows(self.transaction.connections.get(*connection)?, name, rows.div_ceil(count)).await?;
         }

@@ -13,8 +13,8 @@ use super::Executor;
 use super::arrays::Array;
 use super::fetch::{Filled, not_rewritable};
 use super::response::Request;
-use crate::instance::{Instance, QueryError};
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// More rows are stored on the shards that will read them.
 pub(super) const HELD_BYTES_MAX: usize = 4 << 20;
@@ -88,7 +88,7 @@ impl Executor<'_> {
         &mut self,
         spool: &mut Spool,
         catalog: &Catalog,
-        readers: &[Connection],
+        readers: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         if std::mem::take(&mut spool.held_bytes) == 0 {
             return Ok(());
@@ -140,7 +140,7 @@ pub(super) fn in_portal(mut bind: Bind) -> Bind {
 
 /// Asks for the next rows of a query.
 pub(super) async fn request_rows(
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     portal: &str,
     rows: usize,
 ) -> Result<(), QueryError> {
@@ -153,7 +153,7 @@ pub(super) async fn request_rows(
 /// Passes on the label and the content of each requested row. Returns whether there are more.
 pub(super) async fn read_rows(
     notices: &mut BytesMut,
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     portal: &str,
     mut add: impl FnMut(Option<Bytes>, Bytes) -> Result<(), SqlError>,
 ) -> Result<bool, QueryError> {

@@ -8,10 +8,10 @@ use quartet_pgwire::SqlError;
 use quartet_plan::{Command, Schema, Statement};
 
 use super::Executor;
-use crate::instance::QueryError;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
 
 const NAMES: &str =
     "SELECT relname FROM pg_catalog.pg_class WHERE relnamespace = pg_catalog.pg_my_temp_schema()";
@@ -47,7 +47,7 @@ impl Executor<'_> {
     pub(super) async fn read_temporary(&mut self) -> Result<BTreeSet<String>, QueryError> {
         let home = self
             .transaction
-            .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, ..NOTHING })
+            .enter(&[self.context.home()], RunOn::Primary, Needs { snapshot: true, ..NOTHING })
             .await?[0];
         let existing =
             BTreeSet::from_iter(self.transaction.connections.get(home)?.query(NAMES).await?.concat());
@@ -87,7 +87,7 @@ impl Executor<'_> {
         if command == Command::Definition {
             self.transaction.begin(Kind::Statement);
         }
-        let home = self.transaction.enter(&[self.context.home()], Access::Write, NOTHING).await?[0];
+        let home = self.transaction.enter(&[self.context.home()], RunOn::Primary, NOTHING).await?[0];
         let tag = self.command_at(home, statement, false).await?;
 
         if let (NodeEnum::CreateStmt(_), Some(name)) = (&statement.node, created) {

@@ -15,16 +15,16 @@ use quartet_plan::catalog::{Catalog, Oids};
 use super::response::Request;
 use super::{Executor, Planned};
 use crate::commit::gate::Gate;
-use crate::instance::{QueryError, end_try};
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
 use crate::session::shared::Shared;
+use crate::shards::connection::{QueryError, end_try};
 
 /// One request for each connection, in the order of the shards.
 #[derive(Clone, Copy)]
 pub(super) struct Spread<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) requests: &'a [Request<'a>],
-    pub(super) connections: &'a [Connection],
+    pub(super) connections: &'a [ConnectionKey],
     /// The statement, if its catalog must still be checked. The first connection must be a primary.
     pub(super) unchecked: Option<Planned<'a>>,
 }
@@ -33,7 +33,7 @@ impl<'a> Spread<'a> {
     pub(super) fn new(
         catalog: &'a Catalog,
         requests: &'a [Request<'a>],
-        connections: &'a [Connection],
+        connections: &'a [ConnectionKey],
     ) -> Self {
         Self { catalog, requests, connections, unchecked: None }
     }

@@ -13,8 +13,8 @@ use quartet_plan::{self as plan, ShardedView, Statement};
 use super::prepared::Prepared;
 use super::response::{Describe, without_position};
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 /// Each round replaces one level of views.
 const LEVELS_MAX: usize = 16;

@@ -12,10 +12,10 @@ use quartet_pgwire::{Bind, Frame, Frontend, Reader};
 use super::Session;
 use super::extended::with_whole_text;
 use super::portals::{Portal, check_parameter_count};
-use crate::instance::QueryError;
 use crate::session::execute::batch::{Batch, Call};
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
+use crate::shards::connection::QueryError;
 
 /// These two limit the memory for a batch, and the time for planning it.
 const CALLS_MAX: usize = 1000;

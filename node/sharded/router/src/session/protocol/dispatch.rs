@@ -8,11 +8,11 @@ use quartet_plan::{Action, Statement, Step};
 
 use super::Session;
 use super::extended::no_statement;
-use crate::instance::QueryError;
 use crate::session::context::Context;
 use crate::session::execute::Execution;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
+use crate::shards::connection::QueryError;
 
 impl Session {
     /// Runs a statement that the client has sent, and counts it in the metrics. Returns the command tag.

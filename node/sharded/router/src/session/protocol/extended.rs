@@ -8,9 +8,9 @@ use quartet_plan::{Action, Statement};
 
 use super::Session;
 use super::portals::no_portal;
-use crate::instance::QueryError;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::put_columns;
+use crate::shards::connection::QueryError;
 
 /// Limits the memory of clients that never close their statements or portals.
 pub(super) const OPEN_LIMIT: usize = 10_000;

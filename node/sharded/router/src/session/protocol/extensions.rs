@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use quartet_archive::superuser::{EXTENSIONS_CHANNEL, NOW_US};
 
-use crate::instance::QueryError;
 use crate::session::context::Context;
+use crate::shards::connection::QueryError;
 use crate::shards::{RETRY_INTERVAL, Shards};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);

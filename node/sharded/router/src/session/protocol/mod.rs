@@ -42,15 +42,15 @@ use super::connections::settings::locks_lost;
 use super::connections::termination::Termination;
 use super::context::Context;
 use super::execute::Executor;
-use super::execute::parts::Source;
+use super::execute::parts::ShardPortal;
 use super::execute::prepared::Prepared;
 use super::shared::Shared;
 use super::transaction::Transaction;
-use crate::guard;
-use crate::instance::{QueryError, transaction_lost};
-use crate::interrupts::Interrupt;
-use crate::metrics::Counted;
-use crate::pool::Usage;
+use crate::control::interrupts::Interrupt;
+use crate::schema::guard;
+use crate::shards::connection::{QueryError, transaction_lost};
+use crate::shards::metrics::Counted;
+use crate::shards::pool::Usage;
 
 struct Session {
     context: Arc<Context>,
@@ -60,13 +60,13 @@ struct Session {
     statements: HashMap<String, Arc<Prepared>>,
     portals: HashMap<String, Portal>,
     /// The portals that the running statement has left open on the shards. The client's portal then takes them.
-    opened: Vec<Source>,
+    shard_portals: Vec<ShardPortal>,
     /// Names of the temporary relations that the session may have on shard 0.
     temporary: BTreeSet<String>,
     /// After an error, messages are skipped until Sync.
     skipping: bool,
     /// A move waits while the session holds this pass: until its connections are returned, or it is known to need them.
-    pass: Option<crate::pause::Pass>,
+    pass: Option<crate::control::pause::Pass>,
     /// See [`new_shards::reads_types`].
     knows_types: bool,
     /// The client has run DDL after which extensions of the spec may be missing.
@@ -140,7 +140,7 @@ impl Session {
             &mut self.client,
             &mut self.transaction,
             &mut self.temporary,
-            &mut self.opened,
+            &mut self.shard_portals,
         )
     }
 

@@ -8,10 +8,10 @@ use quartet_pgwire::{Bind, SqlError, SqlState};
 use quartet_plan::{Action, Outline, Statement, read_part};
 
 use super::Session;
-use crate::instance::QueryError;
 use crate::session::execute::Execution;
 use crate::session::execute::prepared::{Description, Prepared};
 use crate::session::execute::response::without_position;
+use crate::shards::connection::QueryError;
 
 impl Session {
     pub(super) async fn prepare_named(&mut self, statement: &Statement) -> Result<String, QueryError> {

@@ -11,11 +11,11 @@ use quartet_plan::{Action, Command, Statement};
 
 use super::Session;
 use super::extended::{Group, OPEN_LIMIT};
-use crate::instance::QueryError;
-use crate::session::execute::parts::Source;
+use crate::session::execute::parts::ShardPortal;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::{Describe, put_columns, with_rows};
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 pub(super) struct Portal {
     prepared: Arc<Prepared>,
@@ -40,7 +40,7 @@ enum Stage {
     /// The statement has run. Has the messages that the client has not fetched yet, and the command tag.
     Started(BytesMut, String),
     /// The rows are fetched from portals on the shards. Has the messages that come before the rows.
-    Open(BytesMut, Vec<Source>),
+    Open(BytesMut, Vec<ShardPortal>),
     Failed,
 }
 
@@ -187,13 +187,13 @@ impl Session {
 
         // For a result in parts, the statement writes to an empty buffer, which the portal then keeps.
         let earlier_output = in_parts.then(|| std::mem::take(&mut self.client.out));
-        let was_in_parts = std::mem::replace(&mut self.client.in_parts, in_parts);
+        let held_output = std::mem::replace(&mut self.client.holds_output, in_parts);
         let tag = self.run_statement(&portal.prepared, &portal.bind, describe).await;
-        self.client.in_parts = was_in_parts;
+        self.client.holds_output = held_output;
         let mut rest =
             earlier_output.map(|output| std::mem::replace(&mut self.client.out, output)).unwrap_or_default();
 
-        portal.stage = match (&tag, std::mem::take(&mut self.opened)) {
+        portal.stage = match (&tag, std::mem::take(&mut self.shard_portals)) {
             (Ok(tag), sources) if sources.is_empty() => Stage::Started(rest, tag.clone()),
             (Ok(_), sources) => Stage::Open(rest, sources),
             (Err(_), _) => {

@@ -3,10 +3,10 @@
 use quartet_pgwire::{Backend, Bind, Delivery, Frame, Frontend, Reader, with_position};
 
 use super::Session;
-use crate::instance::QueryError;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
 
 impl Session {
     /// Runs a simple query. Several statements form one transaction, unless they contain transaction commands.

@@ -17,9 +17,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Session;
-use crate::instance::{Credentials, QueryError, keep_alive};
 use crate::session::client::Client;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::connections::settings::APPLICATION_NAME;
 use crate::session::context::Context;
 use crate::session::replication;
@@ -27,7 +26,8 @@ use crate::session::shared::Shared;
 use crate::session::transaction::Transaction;
 use crate::session::transaction::timers::Timers;
 use crate::shards::RETRY_INTERVAL;
-use crate::users::Login;
+use crate::shards::connection::{Credentials, QueryError, keep_alive};
+use crate::shards::users::Login;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 const ACCESS: &str = "quartet.access";
@@ -105,7 +105,7 @@ pub(super) async fn start_session(
         client,
         statements: HashMap::new(),
         portals: HashMap::new(),
-        opened: Vec::new(),
+        shard_portals: Vec::new(),
         temporary: BTreeSet::new(),
         skipping: false,
         pass: None,
@@ -174,7 +174,7 @@ impl Session {
 
         self.transaction.connections.identify().await;
         let connection =
-            self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?;
+            self.transaction.connections.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?;
         let instance = self.transaction.connections.get(connection)?;
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.

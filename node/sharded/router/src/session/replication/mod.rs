@@ -11,8 +11,8 @@ use quartet_pgwire::{Backend, Frame, Frontend, Reader, SqlError, SqlState, Trans
 
 use super::client::{Client, FLUSH_BYTES};
 use super::context::Context;
-use crate::instance::{Credentials, Instance, QueryError};
-use crate::rights;
+use crate::shards::connection::{Credentials, QueryError, ServerConnection};
+use crate::shards::rights;
 use sql::LastQuery;
 
 /// The startup parameter `replication`, unless it is turned off.
@@ -25,7 +25,7 @@ pub(super) fn mode(login: &Credentials) -> Option<&str> {
 pub(super) async fn serve(
     context: &Context,
     client: &mut Client,
-    mut primary: Instance,
+    mut primary: ServerConnection,
 ) -> Result<(), QueryError> {
     client.report(&primary.parameters);
     Backend::KeyData.write_with(&mut client.out, |out| {
@@ -74,7 +74,7 @@ impl Relay {
     async fn admit(
         &mut self,
         context: &Context,
-        primary: &mut Instance,
+        primary: &mut ServerConnection,
         text: &str,
     ) -> Result<(), QueryError> {
         if let Some((name, command)) = command::parse(text)? {
@@ -99,7 +99,7 @@ impl Relay {
 }
 
 /// Checks that the client may read a change stream, and connects to the primary.
-pub(super) async fn connect(context: &Context) -> Result<Instance, QueryError> {
+pub(super) async fn connect(context: &Context) -> Result<ServerConnection, QueryError> {
     let shards = &context.router.shards;
     let mut login = context.credentials.clone();
     if !shards.users.access(&login.user)?.is_some_and(|rights| rights.replication) {

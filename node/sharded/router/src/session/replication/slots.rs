@@ -9,9 +9,9 @@ use quartet_client::database::Lsn;
 use quartet_pgwire::{SqlError, SqlState};
 
 use super::command::SlotCommand;
-use crate::instance::QueryError;
 use crate::shards::Shards;
-use crate::topology::Target;
+use crate::shards::connection::QueryError;
+use crate::shards::topology::Target;
 
 const ROLE: &str = "\"replication:slots\"";
 /// The two keys of an advisory lock.

@@ -7,7 +7,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::Action;
 
-use crate::instance::{Instance, QueryError};
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// A shard trusts a text that begins so, because routers pass on no such statement of a client.
 const ROUTERS_PREFIX: &str = "SET LOCAL quartet.";
@@ -24,7 +24,7 @@ impl LastQuery {
     /// Call it before a query is passed on. `is_idle`: the primary has answered all earlier ones.
     pub(super) async fn prepare(
         &mut self,
-        primary: &mut Instance,
+        primary: &mut ServerConnection,
         text: &str,
         is_idle: bool,
     ) -> Result<(), QueryError> {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use postgres_protocol::escape::escape_literal;
 
 use super::{Kind, Transaction};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 const FIRST_STATEMENT_WAIT: Duration = Duration::from_millis(10);
 /// Proves that the router has set the time, because the request begins with that. A replica may lack the function.
@@ -52,7 +52,7 @@ impl Transaction {
     }
 
     /// Sets `quartet.now` on those of these connections that do not have the time of the transaction.
-    pub(super) async fn share_time(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+    pub(super) async fn share_time(&mut self, connections: &[ConnectionKey]) -> Result<(), QueryError> {
         for connection in connections {
             let mut participants = self.open.iter().flat_map(|open| &open.participants);
             if self.has_own_time(*connection)
@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.
-    pub(in crate::session) fn has_own_time(&self, connection: Connection) -> bool {
+    pub(in crate::session) fn has_own_time(&self, connection: ConnectionKey) -> bool {
         self.open.as_ref().and_then(|open| open.clock.as_ref()).is_none_or(|(clock, _)| *clock == connection)
     }
 }

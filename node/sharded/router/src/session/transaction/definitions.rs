@@ -8,9 +8,9 @@ use std::sync::Arc;
 use quartet_plan::catalog::{Catalog, Oids, Placements};
 
 use super::Transaction;
-use crate::guard::{Bookmarked, Reading};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::schema::guard::{Bookmarked, Reading};
+use crate::session::connections::ConnectionKey;
+use crate::shards::connection::QueryError;
 
 /// A savepoint keeps a copy.
 #[derive(Clone, Default)]
@@ -51,7 +51,8 @@ impl Transaction {
     /// Only the transaction's own connections show both its definitions and those that others have committed.
     pub(in crate::session) async fn read_definitions(&mut self) -> Result<Vec<Reading>, QueryError> {
         let earlier = self.earlier_snapshots().await?;
-        let connections: Vec<_> = (0..self.context.router.shards.count()).map(Connection::primary).collect();
+        let connections: Vec<_> =
+            (0..self.context.router.shards.count()).map(ConnectionKey::primary).collect();
         for connection in &connections {
             // `several` leaves out a connection that is lost.
             self.connections.get(*connection)?;

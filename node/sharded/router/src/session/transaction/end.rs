@@ -4,10 +4,10 @@ use quartet_pgwire::{Field, Frame, SqlError, SqlState, field_of};
 
 use super::participants::Isolation;
 use super::{Kind, Open, Transaction};
-use crate::catalogs::renew_version;
 use crate::commit::{Committer, commit_draws};
-use crate::instance::{Instance, QueryError};
+use crate::schema::catalogs::renew_version;
 use crate::session::client::Client;
+use crate::shards::connection::{QueryError, ServerConnection};
 
 impl Transaction {
     /// At Sync, or the end of a Query or FunctionCall: commits a transaction that the client has not started with BEGIN.
@@ -97,7 +97,7 @@ impl Open {
     async fn commit_on(
         &self,
         committer: Committer<'_>,
-        mut instances: &mut [&mut Instance],
+        mut instances: &mut [&mut ServerConnection],
     ) -> Result<(), QueryError> {
         let changes_only_rows = self.changes.is_empty() && self.definitions.is_none();
         for instance in instances.iter_mut() {
@@ -124,7 +124,7 @@ impl Open {
     }
 
     /// Passes on the notices of deferred triggers. A reference table's triggers fire on every shard, so only shard 0's count.
-    fn forward_notices(&self, instance: &mut Instance, client: &mut Client) {
+    fn forward_notices(&self, instance: &mut ServerConnection, client: &mut Client) {
         let is_repeated = |notice: &Frame| {
             let caller = field_of(&notice.body, Field::Where);
             self.copied_triggers.iter().any(|function| caller.contains(&format!("{function}()")))

@@ -8,8 +8,8 @@ use quartet_pgwire::{Frame, SqlError, SqlState};
 use quartet_plan::Statement;
 
 use super::{Kind, Transaction};
-use crate::instance::QueryError;
-use crate::notifications::{Inbox, Subscription};
+use crate::background::notifications::{Inbox, Subscription};
+use crate::shards::connection::QueryError;
 
 const CHANNELS_MAX: usize = 10_000;
 

@@ -42,10 +42,10 @@ use self::participants::{Isolation, Participant};
 use self::timers::Timers;
 use super::client::Client;
 use super::connections::settings::Changes;
-use super::connections::{Access, Connection, Connections};
+use super::connections::{ConnectionKey, Connections, RunOn};
 use super::context::Context;
-use crate::instance::QueryError;
-use crate::metrics::Reach;
+use crate::shards::connection::QueryError;
+use crate::shards::metrics::Reach;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -58,7 +58,7 @@ pub(super) enum Kind {
     /// One statement that needs several requests to the shards.
     Statement,
     /// One statement that only reads, maybe from replicas.
-    Read(Access),
+    Read(RunOn),
 }
 
 /// The state that begins, ends or is rolled back with a session's transactions.
@@ -98,11 +98,11 @@ struct Open {
     /// On one server, its first query would have run. The router may have answered that without a shard.
     has_queried: bool,
     /// The connection whose `now()` counts, and that time once another shard has needed it.
-    clock: Option<(Connection, Option<String>)>,
+    clock: Option<(ConnectionKey, Option<String>)>,
     /// When it began, until the router tries to begin it on a shard without a statement.
     untimed_since: Option<Instant>,
     /// The connection on which that has succeeded. It becomes the clock.
-    begun_on: Option<Connection>,
+    begun_on: Option<ConnectionKey>,
     changes: Changes,
     /// Trigger functions of reference tables, if it has changed one.
     copied_triggers: Vec<String>,
@@ -138,7 +138,7 @@ impl Open {
         matches!(self.kind, Kind::Statement | Kind::Read(_))
     }
 
-    fn connections(&self, which: impl Fn(&Participant) -> bool) -> Vec<Connection> {
+    fn connections(&self, which: impl Fn(&Participant) -> bool) -> Vec<ConnectionKey> {
         let chosen = self.participants.iter().filter(|participant| which(participant));
         chosen.map(|participant| participant.connection).collect()
     }

@@ -14,14 +14,14 @@ use futures::future::join_all;
 use quartet_plan::Statement;
 
 use super::{Kind, Open, Repeated, Transaction};
-use crate::instance::{Instance, QueryError, on_each, transaction_lost};
-use crate::pool::Scope;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
+use crate::shards::connection::{QueryError, ServerConnection, on_each, transaction_lost};
+use crate::shards::pool::Scope;
 
 const ISOLATION: &str = "SHOW transaction_isolation";
 
 pub(super) struct Participant {
-    pub(in crate::session) connection: Connection,
+    pub(in crate::session) connection: ConnectionKey,
     /// It has run a statement, not only settings.
     pub(super) is_used: bool,
     /// Its statements have only drawn values of sequences for other shards.
@@ -33,9 +33,9 @@ pub(super) struct Participant {
 }
 
 impl Participant {
-    fn new(instance: &Instance) -> Self {
+    fn new(instance: &ServerConnection) -> Self {
         Self {
-            connection: Connection::to(&instance.target),
+            connection: ConnectionKey::to(&instance.target),
             is_used: false,
             has_only_drawn: false,
             has_time: false,
@@ -83,12 +83,12 @@ impl Transaction {
     pub(in crate::session) async fn enter(
         &mut self,
         shards: &[u16],
-        access: Access,
+        run_on: RunOn,
         needs: Needs,
-    ) -> Result<Vec<Connection>, QueryError> {
+    ) -> Result<Vec<ConnectionKey>, QueryError> {
         let connections = match (&self.open, shards) {
-            (None, [shard]) => vec![self.connections.connection(*shard, access).await?],
-            _ => self.join(shards, access).await?,
+            (None, [shard]) => vec![self.connections.connection(*shard, run_on).await?],
+            _ => self.join(shards, run_on).await?,
         };
         for connection in &connections {
             self.reach.add(connection.shard, connection.role);
@@ -116,13 +116,13 @@ impl Transaction {
     }
 
     /// The first participant. One joins if there is none.
-    pub(in crate::session) async fn any_participant(&mut self) -> Result<Connection, QueryError> {
+    pub(in crate::session) async fn any_participant(&mut self) -> Result<ConnectionKey, QueryError> {
         let first = self.open.as_ref().and_then(|open| open.participants.first());
         let shard = first.map_or(self.context.any_shard(), |participant| participant.connection.shard);
-        Ok(self.join(&[shard], Access::Write).await?[0])
+        Ok(self.join(&[shard], RunOn::Primary).await?[0])
     }
 
-    pub(super) fn note_relations(&mut self, connections: &[Connection], statement: &Statement) {
+    pub(super) fn note_relations(&mut self, connections: &[ConnectionKey], statement: &Statement) {
         let participants = self.open.iter_mut().flat_map(|open| &mut open.participants);
         for participant in participants.filter(|participant| connections.contains(&participant.connection)) {
             participant.relations.extend(statement.scan.relations.iter().map(|(_, name)| name.clone()));
@@ -165,10 +165,10 @@ impl Transaction {
     }
 
     /// A participant that knows whether the options of the transaction can still be changed.
-    pub(super) async fn for_options(&mut self) -> Result<Connection, QueryError> {
+    pub(super) async fn for_options(&mut self) -> Result<ConnectionKey, QueryError> {
         let first = self.any_participant().await?;
         if self.open.as_ref().is_some_and(|transaction| transaction.has_queried) {
-            self.enter(&[first.shard], Access::Write, Needs { snapshot: true, time: false }).await?;
+            self.enter(&[first.shard], RunOn::Primary, Needs { snapshot: true, time: false }).await?;
             self.connections.get(first)?.queue("SELECT")?;
         }
         Ok(first)
@@ -178,13 +178,13 @@ impl Transaction {
     pub(super) async fn join(
         &mut self,
         shards: &[u16],
-        access: Access,
-    ) -> Result<Vec<Connection>, QueryError> {
+        run_on: RunOn,
+    ) -> Result<Vec<ConnectionKey>, QueryError> {
         self.context.handle.interrupts.check()?;
-        let (access, is_read) = match self.open.as_ref().map(|open| open.kind) {
-            None => (access, false),
-            Some(Kind::Read(access)) => (access, true),
-            Some(_) => (Access::Write, false),
+        let (run_on, is_read) = match self.open.as_ref().map(|open| open.kind) {
+            None => (run_on, false),
+            Some(Kind::Read(run_on)) => (run_on, true),
+            Some(_) => (RunOn::Primary, false),
         };
 
         let mut new: Vec<u16> =
@@ -195,7 +195,7 @@ impl Transaction {
             return Err(transaction_lost(&why).into());
         }
         if new.len() > 1 {
-            Box::pin(self.connections.connect_ahead(&new, access)).await?;
+            Box::pin(self.connections.connect_ahead(&new, run_on)).await?;
         }
 
         let mut connections = Vec::new();
@@ -207,7 +207,7 @@ impl Transaction {
                 }
                 connections.push(connection);
             } else {
-                let connection = self.connections.connection_for(Scope::All, *shard, access).await?;
+                let connection = self.connections.connection_for(Scope::All, *shard, run_on).await?;
                 connections.push(connection);
                 joining.push(connection);
             }
@@ -220,7 +220,7 @@ impl Transaction {
     }
 
     /// Makes the connections participants, with the transaction's savepoints and settings.
-    async fn begin_on(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+    async fn begin_on(&mut self, connections: &[ConnectionKey]) -> Result<(), QueryError> {
         let keep_open = self.may_limit_idle_time();
         let Some(transaction) = &mut self.open else { return Ok(()) };
         let epoch = self.connections.settings.epoch();
@@ -270,7 +270,7 @@ impl Transaction {
     }
 
     /// Runs a statement that has changed the transaction on one shard on the others, too, and on those that join later.
-    pub(super) async fn repeat(&mut self, sql: &str, done: Connection) -> Result<(), QueryError> {
+    pub(super) async fn repeat(&mut self, sql: &str, done: ConnectionKey) -> Result<(), QueryError> {
         self.on_participants(sql, Some(done)).await?;
         let Some(transaction) = &mut self.open else { return Ok(()) };
         if transaction.steps.last().is_none_or(|last| last.sql != sql) {
@@ -289,7 +289,7 @@ impl Transaction {
     pub(super) async fn on_participants(
         &mut self,
         sql: &str,
-        except: Option<Connection>,
+        except: Option<ConnectionKey>,
     ) -> Result<(), QueryError> {
         let participants =
             self.open.iter().flat_map(|open| &open.participants).map(|participant| participant.connection);
@@ -302,23 +302,23 @@ impl Transaction {
         &mut self,
         shards: &[u16],
         time: bool,
-    ) -> Result<Vec<Connection>, QueryError> {
-        self.enter(shards, Access::Write, Needs { snapshot: false, time: false }).await?;
+    ) -> Result<Vec<ConnectionKey>, QueryError> {
+        self.enter(shards, RunOn::Primary, Needs { snapshot: false, time: false }).await?;
 
         let needs = Needs { snapshot: true, time };
         let has_one_snapshot = |open: &Open| open.isolation != Isolation::ReadCommitted;
         if self.open.as_ref().is_some_and(|open| open.is_single_statement() && has_one_snapshot(open)) {
             let all: Vec<u16> = (0..self.context.router.shards.count()).collect();
-            self.enter(&all, Access::Write, Needs { time: false, ..needs }).await?;
+            self.enter(&all, RunOn::Primary, Needs { time: false, ..needs }).await?;
         }
-        self.enter(shards, Access::Write, needs).await
+        self.enter(shards, RunOn::Primary, needs).await
     }
 
     /// A connection for what every shard can answer. In a transaction, it is the one whose time counts.
-    pub(in crate::session) async fn nearest(&mut self) -> Result<Connection, QueryError> {
+    pub(in crate::session) async fn nearest(&mut self) -> Result<ConnectionKey, QueryError> {
         let clock = self.open.as_ref().and_then(|open| open.clock.as_ref());
         let shard = clock.map_or(self.context.any_shard(), |(connection, _)| connection.shard);
-        Ok(self.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0])
+        Ok(self.enter(&[shard], RunOn::Primary, Needs { snapshot: true, time: false }).await?[0])
     }
 }
 

@@ -3,8 +3,8 @@
 use quartet_pgwire::{SqlError, SqlState};
 
 use super::{Open, Repeated, Savepoint, Transaction};
-use crate::instance::QueryError;
 use crate::session::client::Client;
+use crate::shards::connection::QueryError;
 
 impl Transaction {
     /// Records a savepoint that the participants have made with `sql`.

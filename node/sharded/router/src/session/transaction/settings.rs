@@ -8,11 +8,11 @@ use quartet_plan::{Action, Effects, Statement, is_custom_setting};
 
 use super::Transaction;
 use super::timers::Timers;
-use crate::instance::QueryError;
-use crate::pool::SettingValues as Values;
 use crate::session::client::Client;
 use crate::session::connections::settings::{Changes, NAMES_MAX, check_parameters, custom_settings, set_sql};
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
+use crate::shards::connection::QueryError;
+use crate::shards::pool::SettingValues as Values;
 
 impl Transaction {
     /// Runs SET, RESET or SET CONSTRAINTS.
@@ -24,7 +24,7 @@ impl Transaction {
     ) -> Result<String, QueryError> {
         self.connections.settings.note_change();
         let connection = match &self.open {
-            None => self.connections.connection(self.context.any_shard(), Access::Read).await?,
+            None => self.connections.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?,
             Some(_) if statement.text.to_ascii_lowercase().contains("transaction") => {
                 self.for_options().await?
             }
@@ -71,7 +71,7 @@ impl Transaction {
     /// if it fails.
     pub(in crate::session) fn before_code(
         &mut self,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         statement: &Statement,
         bind: &Bind,
         catalog: &Catalog,
@@ -98,7 +98,7 @@ impl Transaction {
 
     pub(in crate::session) fn note_effects(
         &mut self,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         statement: &Statement,
         bind: &Bind,
         catalog: &Catalog,
@@ -138,7 +138,7 @@ impl Transaction {
     /// Before code that may change settings on several shards: their values, if they must be told from changed ones.
     pub(in crate::session) async fn settings_before(
         &mut self,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         effects: Effects,
     ) -> Result<Values, QueryError> {
         match (&self.open, connections) {
@@ -156,7 +156,7 @@ impl Transaction {
     pub(in crate::session) async fn share_settings(
         &mut self,
         client: &mut Client,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         self.share_changes(client, &[connection], &Values::new()).await
     }
@@ -165,7 +165,7 @@ impl Transaction {
     pub(in crate::session) async fn pass_on_settings(
         &mut self,
         client: &mut Client,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         self.share_settings(client, connection).await?;
 
@@ -182,7 +182,7 @@ impl Transaction {
     pub(in crate::session) async fn share_changes(
         &mut self,
         client: &mut Client,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         before: &Values,
     ) -> Result<(), QueryError> {
         let Some(transaction) = &self.open else { return Ok(()) };
@@ -216,7 +216,7 @@ impl Transaction {
     pub(in crate::session) async fn share_settings_of_code(
         &mut self,
         client: &mut Client,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         if self.open.as_ref().is_some_and(|open| open.changes.effects.changes_session()) {
             self.connections.settings.note_change();

@@ -5,8 +5,8 @@
 use super::Transaction;
 use super::participants::{Isolation, Needs};
 use crate::commit::gate::Gate;
-use crate::instance::{QueryError, lock_on_each, on_each};
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
+use crate::shards::connection::{QueryError, lock_on_each, on_each};
 
 impl Transaction {
     /// Gives all requests of a transaction with one query the same snapshot, which [`Self::enter`] then takes.
@@ -15,10 +15,10 @@ impl Transaction {
     pub(in crate::session) async fn lock_for_snapshot(
         &mut self,
         shards: &[u16],
-        access: Access,
+        run_on: RunOn,
         tables: &str,
     ) -> Result<(), QueryError> {
-        let connections = self.enter(shards, access, Needs { snapshot: false, time: false }).await?;
+        let connections = self.enter(shards, run_on, Needs { snapshot: false, time: false }).await?;
 
         let mut level = "";
         if let Some(transaction) =
@@ -52,7 +52,7 @@ impl Transaction {
                 || (may_spread && router.shards.topology.primary(*shard).is_some())
         };
         let included: Vec<u16> = (0..shards).filter(is_included).collect();
-        let connections = self.join(&included, Access::Write).await?;
+        let connections = self.join(&included, RunOn::Primary).await?;
 
         let mut instances = self.connections.several(&connections);
         let targets: Vec<_> = instances.iter().map(|instance| instance.target.clone()).collect();

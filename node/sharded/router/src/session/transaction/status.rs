@@ -6,8 +6,8 @@ use quartet_pgwire::{SqlError, SqlState, TransactionStatus};
 use quartet_plan::catalog::Catalog;
 
 use super::{Kind, Open, Transaction};
-use crate::session::connections::Connection;
-use crate::topology::Role;
+use crate::session::connections::ConnectionKey;
+use crate::shards::topology::Role;
 
 impl Transaction {
     pub(in crate::session) fn is_open(&self) -> bool {
@@ -45,7 +45,7 @@ impl Transaction {
         self.open.as_ref().is_some_and(|open| open.has_snapshot)
     }
 
-    pub(in crate::session) fn first_participant(&self) -> Option<Connection> {
+    pub(in crate::session) fn first_participant(&self) -> Option<ConnectionKey> {
         Some(self.open.as_ref()?.participants.first()?.connection)
     }
 

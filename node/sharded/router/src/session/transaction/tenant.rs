@@ -3,7 +3,7 @@
 use quartet_plan::{KEY_SETTINGS, Schema, shard_of_key};
 
 use super::Transaction;
-use crate::instance::QueryError;
+use crate::shards::connection::QueryError;
 
 /// The guards let stored code use the shard's rows of sharded tables.
 pub(super) const CONFINE: &str = "SET LOCAL quartet.confined = on";

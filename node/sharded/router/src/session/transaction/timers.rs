@@ -1,16 +1,16 @@
 //! The settings that are about the connection to the client. The router enforces them, because no shard sees the client.
 //!
 //! A shard would count the time in which the router works with other shards as idle. So the router stops its timers: see
-//! [`Instance::keep_open`](crate::instance::Instance::keep_open).
+//! [`ServerConnection::keep_open`](crate::shards::connection::ServerConnection::keep_open).
 
 use std::time::Duration;
 
 use quartet_client::database::ROUTER_CHECK_INTERVAL;
 
 use super::Transaction;
-use crate::instance::{Instance, QueryError};
-use crate::pool::SettingValues as Values;
 use crate::session::connections::settings::IDLE_SESSION;
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::pool::SettingValues as Values;
 
 const IDLE: &str = "idle_in_transaction_session_timeout";
 const CLIENT_CHECK: &str = "client_connection_check_interval";
@@ -34,7 +34,7 @@ impl Timers {
     }
 
     /// It takes no snapshot.
-    pub(in crate::session) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
+    pub(in crate::session) async fn read(instance: &mut ServerConnection) -> Result<Self, QueryError> {
         let values = instance.query(&SETTINGS.map(|name| format!("SHOW {name}")).join("; ")).await?.concat();
         let shown = SETTINGS.map(str::to_owned).into_iter().zip(values);
         Ok(Self::default().with(&shown.collect()))

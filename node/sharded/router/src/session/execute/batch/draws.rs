@@ -15,15 +15,15 @@ use quartet_plan::catalog::Oids;
 use quartet_plan::{self as plan, Carrier, Evaluation, Parameters, Route, Strategy, Table};
 
 use super::{Call, Sent};
-use crate::guard;
-use crate::instance::{Instance, QueryError};
-use crate::session::connections::Access;
+use crate::schema::guard;
+use crate::session::connections::RunOn;
 use crate::session::execute::caution::may_be_avoidable;
 use crate::session::execute::draw::{Drawn, OneRow, has_no_other_effects, returned_set};
 use crate::session::execute::fetch::{Filled, not_rewritable};
 use crate::session::execute::response::{BUFFER_LIMIT, Request, too_large};
 use crate::session::execute::spool::{HELD_BYTES_MAX, Spool};
 use crate::session::execute::{Execution, Executor, Planned};
+use crate::shards::connection::{QueryError, ServerConnection};
 
 /// After an error in computing a row, shard 0 returns to it. The rows before that one must still get their answers.
 const SAVEPOINT: &str = "quartet_draws";
@@ -207,7 +207,7 @@ impl Executor<'_> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
         let shard = run.first().map_or(0, Row::shard);
         self.context.check_space(&[shard])?;
-        let connection = self.transaction.enter(&[shard], Access::Write, planned.needs()).await?[0];
+        let connection = self.transaction.enter(&[shard], RunOn::Primary, planned.needs()).await?[0];
         self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
         let oids = self.context.oids(catalog, shard).await?;
         let sql = self.with_shared_time(statement)(draws.statements.insert.clone());
@@ -224,7 +224,7 @@ impl Executor<'_> {
 
 /// A request that parses the INSERT once, and runs it for each row.
 fn put_inserts(
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     oids: &Oids,
     sql: &str,
     types: &[u32],
@@ -249,7 +249,7 @@ fn put_inserts(
 /// Adds a row for each execution of the query that has ended, also if a later one fails.
 async fn read_rows<'a>(
     notices: &mut BytesMut,
-    instance: &mut Instance,
+    instance: &mut ServerConnection,
     table: &Table,
     calls: &[&'a Call],
     rows: &mut Vec<Row<'a>>,

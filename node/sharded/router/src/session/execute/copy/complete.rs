@@ -11,11 +11,11 @@ use quartet_plan::{Effects, Outline, Table};
 use super::import::Distribution;
 use super::streams::Streams;
 use super::{Job, list};
-use crate::copy::{Encoder, Format, Piece};
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
 use crate::session::execute::Executor;
 use crate::session::execute::response::{BUFFER_LIMIT, Request, buffer, without_position};
+use crate::shards::connection::QueryError;
+use crate::wire::copy::{Encoder, Format, Piece};
 
 const BATCH_ROWS: usize = 20_000;
 const BATCH_BYTES: usize = 4 << 20;
@@ -53,7 +53,7 @@ impl Executor<'_> {
     pub(super) async fn import_completed(
         &mut self,
         job: Job<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         distribution: &mut Distribution<'_>,
         given: &[String],
         computed: &[Computed],
@@ -136,7 +136,7 @@ impl Executor<'_> {
     async fn defaults(
         &mut self,
         job: Job<'_>,
-        first: Connection,
+        first: ConnectionKey,
         computed: &[Computed],
         count: usize,
     ) -> Result<Vec<Bytes>, QueryError> {

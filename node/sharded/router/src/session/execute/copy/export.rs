@@ -9,16 +9,16 @@ use quartet_plan::catalog::snapshot::Part;
 use quartet_plan::{Action, Effects, Outline, Route, Statement, read_part};
 
 use super::{Job, list};
-use crate::copy::{Encoder, Format, Options};
-use crate::instance::QueryError;
 use crate::session::client::FLUSH_BYTES;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::{Describe, rows_of, without_position};
 use crate::session::execute::{Execution, Executor};
 use crate::session::filter::Filter;
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::QueryError;
+use crate::wire::copy::{Encoder, Format, Options};
 
 impl Executor<'_> {
     pub(super) async fn export_table(&mut self, job: Job<'_>) -> Result<String, QueryError> {
@@ -27,7 +27,7 @@ impl Executor<'_> {
                 self.transaction.begin(Kind::Statement);
                 let home = self
                     .transaction
-                    .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time: false })
+                    .enter(&[self.context.home()], RunOn::Primary, Needs { snapshot: true, time: false })
                     .await?;
                 self.transaction.before_code(
                     &home,
@@ -63,7 +63,7 @@ impl Executor<'_> {
         let shards: Vec<u16> = (0..job.catalog.schema.shards).collect();
         let needs = Needs { snapshot: true, time: false };
         let mut rows = 0;
-        for connection in self.transaction.enter(&shards, Access::Write, needs).await? {
+        for connection in self.transaction.enter(&shards, RunOn::Primary, needs).await? {
             let is_first = connection.shard == 0;
             let mut has_repeated_header = job.options.header && !is_first;
             let instance = self.transaction.connections.get(connection)?;
@@ -108,7 +108,7 @@ impl Executor<'_> {
     async fn export_from_home(&mut self, statement: &Statement, time: bool) -> Result<String, QueryError> {
         let connection = self
             .transaction
-            .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time })
+            .enter(&[self.context.home()], RunOn::Primary, Needs { snapshot: true, time })
             .await?[0];
         let (instance, mut tag) = (self.transaction.connections.get(connection)?, String::new());
         instance.begin_query(&statement.text).await?;

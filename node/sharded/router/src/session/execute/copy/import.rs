@@ -6,15 +6,15 @@ use quartet_plan::Table;
 
 use super::Job;
 use super::streams::{Streams, with_context};
-use crate::copy::{Format, KeyField, Lines, Options, Piece, Splitter};
-use crate::guard;
-use crate::instance::{QueryError, value_on_each};
-use crate::session::connections::{Access, Connection};
+use crate::schema::guard;
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::modify::{BEGIN_COPIES, END_COPIES, copies_differ};
 use crate::session::execute::response::Describe;
 use crate::session::execute::{Execution, Executor};
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
+use crate::shards::connection::{QueryError, value_on_each};
+use crate::wire::copy::{Format, KeyField, Lines, Options, Piece, Splitter};
 
 /// What is needed to find the shard of a row.
 pub(super) struct Distribution<'a> {
@@ -39,7 +39,7 @@ impl Executor<'_> {
 
         self.begin_import(execution);
         let needs = Needs { snapshot: true, time: execution.statement.scan.timed || catalog.timed };
-        let connections = self.transaction.enter(&shards, Access::Write, needs).await?;
+        let connections = self.transaction.enter(&shards, RunOn::Primary, needs).await?;
         self.transaction.before_code(
             &connections,
             execution.statement,
@@ -70,7 +70,7 @@ impl Executor<'_> {
         &mut self,
         job: Job<'_>,
         table: &Table,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<Vec<u64>, QueryError> {
         let columns = job.columns(table)?;
         let sharding = table.placement.sharding.as_ref();
@@ -128,7 +128,7 @@ impl Executor<'_> {
     async fn import_rows(
         &mut self,
         job: Job<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         mut distribution: Option<&mut Distribution<'_>>,
     ) -> Result<Vec<u64>, QueryError> {
         let statement = job.execution.statement;
@@ -191,7 +191,7 @@ impl Executor<'_> {
         }
     }
 
-    fn major_version(&mut self, connection: Connection) -> Result<u32, QueryError> {
+    fn major_version(&mut self, connection: ConnectionKey) -> Result<u32, QueryError> {
         let parameters = &self.transaction.connections.get(connection)?.parameters;
         let version = parameters.iter().find(|(name, _)| name == "server_version");
         let major =

@@ -18,10 +18,10 @@ use quartet_plan::{Table, TableCopy};
 
 use super::response::without_position;
 use super::{Execution, Executor};
-use crate::copy::{Format, Options};
-use crate::instance::QueryError;
-use crate::session::connections::Access;
+use crate::session::connections::RunOn;
 use crate::session::transaction::Kind;
+use crate::shards::connection::QueryError;
+use crate::wire::copy::{Format, Options};
 
 /// COPY to or from a table.
 #[derive(Clone, Copy)]
@@ -75,7 +75,7 @@ impl Executor<'_> {
         self.transaction.begin(Kind::Statement);
         if wants_snapshot && is_alone && !may_use_replicas {
             let shards: Vec<u16> = (0..self.context.router.shards.count()).collect();
-            self.transaction.lock_for_snapshot(&shards, Access::Write, &format!("ONLY {path}")).await?;
+            self.transaction.lock_for_snapshot(&shards, RunOn::Primary, &format!("ONLY {path}")).await?;
         }
 
         let catalog = self.lock_and_follow(&format!("SELECT FROM ONLY {path}")).await?;

@@ -5,12 +5,12 @@ use futures::future::join_all;
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Field, Frame, SqlState, field_of, put_text};
 
-use crate::copy::Lines;
-use crate::instance::QueryError;
 use crate::session::client::FLUSH_BYTES;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
 use crate::session::execute::Executor;
 use crate::session::execute::response::rows_of;
+use crate::shards::connection::QueryError;
+use crate::wire::copy::Lines;
 
 /// Data is sent when one shard has this much.
 const SEND_BYTES: usize = 64 << 10;
@@ -25,7 +25,7 @@ pub(super) struct Streams {
 }
 
 pub(super) struct Stream {
-    connection: Connection,
+    connection: ConnectionKey,
     /// Not sent yet.
     pub(super) data: BytesMut,
     /// Empty if it gets the client's data unchanged.
@@ -64,7 +64,7 @@ impl Executor<'_> {
     pub(super) async fn open_streams(
         &mut self,
         streams: &mut Streams,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
         sql: &str,
     ) -> Result<Option<Frame>, QueryError> {
         let mut response = None;
@@ -86,7 +86,7 @@ impl Executor<'_> {
 
     /// Waits until the shards have taken the data. False if one has failed: closing the streams returns its error.
     pub(super) async fn feed_streams(&mut self, streams: &mut Streams) -> Result<bool, QueryError> {
-        let connections: Vec<Connection> = streams.all.iter().map(|stream| stream.connection).collect();
+        let connections: Vec<ConnectionKey> = streams.all.iter().map(|stream| stream.connection).collect();
         let mut instances = self.transaction.connections.several(&connections);
         let pairs = instances.iter_mut().zip(&streams.all).filter(|(_, stream)| !stream.data.is_empty());
         let fed = join_all(pairs.map(|(instance, stream)| instance.feed(&stream.data))).await;

@@ -6,12 +6,12 @@ use quartet_plan::Strategy;
 use quartet_plan::catalog::Catalog;
 
 use super::{Run, may_lock_targets, outdated};
-use crate::instance::{CatalogCheck, QueryError};
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::modify::is_broadcast_with_rows;
 use crate::session::execute::{Execution, Executor, Planned};
 use crate::session::transaction::Kind;
-use crate::topology::Role;
+use crate::shards::connection::{CatalogCheck, QueryError};
+use crate::shards::topology::Role;
 
 impl Executor<'_> {
     /// In a transaction: locks the tables of `sql` on shard 0, where DDL begins. Returns a catalog that is right for them.
@@ -35,7 +35,7 @@ impl Executor<'_> {
     pub(in crate::session::execute) fn check_in_request(
         &mut self,
         planned: Planned<'_>,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Option<CatalogCheck> {
         let version = self.version_to_check(planned)?;
         let attempt = self.attempt();
@@ -69,7 +69,7 @@ impl Executor<'_> {
             let mut shards = shards.to_vec();
             shards.sort_unstable();
             shards.dedup();
-            self.transaction.enter(&shards, Access::Write, planned.needs()).await?
+            self.transaction.enter(&shards, RunOn::Primary, planned.needs()).await?
         };
         self.confirm_catalog(planned, &connections).await
     }
@@ -78,7 +78,7 @@ impl Executor<'_> {
     pub(in crate::session::execute) async fn confirm_catalog(
         &mut self,
         planned: Planned<'_>,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         let is_due = self.version_to_check(planned).is_some();
         let Some(primary) = connections.iter().find(|it| is_due && it.role == Role::Primary) else {
@@ -94,7 +94,7 @@ impl Executor<'_> {
     pub(in crate::session::execute) async fn queue_check(
         &mut self,
         planned: Planned<'_>,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         let Some(version) = self.version_to_check(planned) else { return Ok(()) };
         let Execution { prepared, statement, .. } = planned.execution;
@@ -109,7 +109,7 @@ impl Executor<'_> {
         &mut self,
         catalog: &Catalog,
         path: &str,
-        connection: Connection,
+        connection: ConnectionKey,
     ) -> Result<(), QueryError> {
         let is_due = self.attempt.as_ref().is_some_and(|it| !it.is_confirmed && !it.has_confirmed_views);
         let Some(version) = catalog.snapshot.version().filter(|_| is_due) else { return Ok(()) };

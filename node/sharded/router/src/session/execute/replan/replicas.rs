@@ -12,11 +12,11 @@ use quartet_plan::catalog::Catalog;
 use quartet_plan::catalog::snapshot::Relation;
 
 use super::outdated;
-use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::ConnectionKey;
 use crate::session::execute::prepared::Description;
 use crate::session::execute::{Executor, Planned};
-use crate::topology::Role;
+use crate::shards::connection::QueryError;
+use crate::shards::topology::Role;
 
 impl Executor<'_> {
     /// Like [`Self::confirm_catalog`], for the replicas among the connections of a query.
@@ -24,14 +24,14 @@ impl Executor<'_> {
         &mut self,
         planned: Planned<'_>,
         strategy: &Strategy,
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         if self.attempt.is_none() || !self.transaction.uses_replica() {
             return Ok(());
         }
 
         // Each is at its own time, so none speaks for the others.
-        let replicas: Vec<Connection> =
+        let replicas: Vec<ConnectionKey> =
             connections.iter().copied().filter(|it| it.role == Role::Replica).collect();
         for replica in &replicas {
             self.confirm_names(planned, *replica).await?;
@@ -59,7 +59,7 @@ impl Executor<'_> {
     pub(in crate::session::execute) async fn confirm_names(
         &mut self,
         planned: Planned<'_>,
-        replica: Connection,
+        replica: ConnectionKey,
     ) -> Result<(), QueryError> {
         let catalog = planned.catalog;
         let names = Vec::from_iter(&planned.execution.statement.scan.relations);
@@ -82,7 +82,7 @@ impl Executor<'_> {
         &mut self,
         catalog: &Catalog,
         tables: &[&Relation],
-        connections: &[Connection],
+        connections: &[ConnectionKey],
     ) -> Result<(), QueryError> {
         let items: Vec<String> =
             tables.iter().enumerate().map(|(at, table)| format!("{} AS t{at}", table.path)).collect();
@@ -104,7 +104,7 @@ impl Executor<'_> {
     /// Whether the replica has all DDL of the catalog. It is asked only until it has.
     pub(in crate::session::execute) async fn has_replayed(
         &mut self,
-        replica: Connection,
+        replica: ConnectionKey,
         catalog: &Catalog,
     ) -> Result<bool, QueryError> {
         let needed = catalog.snapshot.version();

@@ -1,0 +1,170 @@
+//! Takes, checks, chooses and removes backups.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use quartet_archive::point::{Details, Mark, Point};
+use quartet_archive::store::Store;
+use quartet_archive::{REPOSITORY, Stanza, location};
+use quartet_backup::{Archive, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait};
+use serde_json::{Value, json};
+
+use super::BackupCoordinator;
+use super::archives::{self, of_shard};
+
+/// How long to wait for the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to
+/// reach all pods.
+const RETRY_PERIOD: Duration = Duration::from_mins(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[async_trait]
+impl Source for BackupCoordinator {
+    async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error> {
+        // pgBackRest replaces its lists of backups, and each shard the end of its archive.
+        backup.ensure_bucket_replaces().await?;
+
+        let began = Instant::now();
+        let archives = loop {
+            match self.archives_of(backup.cluster()).await {
+                Err(_) if began.elapsed() < RETRY_PERIOD => tokio::time::sleep(RETRY_INTERVAL).await,
+                archives => break archives?,
+            }
+        };
+        let shards = try_join_all(archives.iter().map(|it| self.base_backup(it))).await?;
+        // On the same primaries, so the WAL of the base backups is archived when that of the point is.
+        let point = self.make_point(&archives, None, RETRY_PERIOD).await?;
+        point.store(backup.cluster()).await?;
+        let version = async {
+            let mut admin = archives[0].shards.admin("postgres", 0).await?;
+            admin.value("SELECT current_setting('server_version_num')::int / 10000").await
+        };
+        let version = version.await.map_err(|error| of_shard(0, &error.describe()))?;
+        backup.add_bytes(shards.iter().map(|base| base.bytes).sum());
+        for (stanza, base) in point.stanzas().zip(&shards) {
+            if let Some(damage) = Store::new(backup.cluster(), stanza).contents(&base.label).await?.damage() {
+                backup.mark_damaged(format!("shard {}: {damage}", stanza.shard())).await?;
+                break;
+            }
+        }
+        Ok(json!(Details { version, shards, point }))
+    }
+
+    fn watches_progress(&self) -> bool {
+        true
+    }
+
+    async fn check(&self, cluster: &Folder, backups: &[Reader]) -> Result<BTreeMap<String, String>, Error> {
+        let all = backups.iter().map(|it| Details::of(it.manifest())).collect::<Result<Vec<_>, _>>()?;
+        let (mut lacking, mut known) = (BTreeMap::new(), BTreeMap::new());
+        for (stanza, bases) in by_stanza(&all) {
+            let mut checked = self.state().bases.get(&stanza).cloned().unwrap_or_default();
+            lacking.insert(stanza.clone(), Store::new(cluster, &stanza).check(&bases, &mut checked).await?);
+            known.insert(stanza, checked);
+        }
+        self.state().bases = known;
+        let cause = |(backup, details): (&Reader, &Details)| {
+            let mut bases = details.point.stanzas().zip(&details.shards);
+            let error = bases.find_map(|(stanza, base)| lacking.get(stanza)?.get(&base.label))?;
+            Some((backup.manifest().summary.name.clone(), error.to_string()))
+        };
+        Ok(backups.iter().zip(&all).filter_map(cause).collect())
+    }
+
+    async fn verify(&self, backup: &Reader, _: Option<&Reader>) -> Result<(), Error> {
+        let details = Details::of(backup.manifest())?;
+        for (mark, base) in details.point.shards.iter().zip(&details.shards) {
+            let bookmark = backup.bookmark(&format!("shard-{}", mark.stanza.shard())).await?;
+            Store::new(backup.cluster(), &mark.stanza).verify_from(bookmark, &base.label, mark).await?;
+        }
+        Ok(())
+    }
+
+    async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {
+        let details = Details::of(backup.manifest())?;
+        let listed = self.inputs.as_ref().and_then(|inputs| inputs.borrow().generations.version.clone());
+        if listed
+            .as_ref()
+            .or(self.options.version.as_ref())
+            .is_some_and(|version| *version != details.version)
+        {
+            return Err(Error::new(format!(
+                "spec.version must be \"{}\" from the start, as in the backup. Create a new resource",
+                details.version
+            )));
+        }
+        // The choice is final.
+        if let Some((name, why)) =
+            self.check(backup.cluster(), std::slice::from_ref(backup)).await?.pop_first()
+        {
+            return Err(Error::new(format!("spec.restore.backup: {name} cannot be restored: {why}")));
+        }
+        let point = match wanted.time {
+            None if wanted.backup == backup.manifest().summary.name => details.point,
+            time => details.last_point(backup, time).await?,
+        };
+        point.check_sharding(&self.router.shards().settings.borrow())?;
+        Ok(Some(point.at.to_string()))
+    }
+
+    async fn prune(&self, cluster: &Folder, kept: &[Manifest]) -> Result<(), Error> {
+        let kept = kept.iter().map(Details::of).collect::<Result<Vec<_>, _>>()?;
+        let (Some(newest), Some(oldest)) = (kept.first(), kept.last()) else { return Ok(()) };
+        Point::remove_before(cluster, oldest.point.at).await?;
+        let bases = by_stanza(&kept);
+        for (stanza, bases) in &bases {
+            Store::new(cluster, stanza).keep(&bases.keys().cloned().collect::<Vec<_>>()).await?;
+        }
+        for part in ["backup", "archive"] {
+            let folder = cluster.child(REPOSITORY).child(part);
+            for stanza in folder.folders().await?.into_iter().filter_map(|name| Stanza::try_from(name).ok()) {
+                let is_old = newest
+                    .point
+                    .stanzas()
+                    .nth(stanza.shard())
+                    .is_some_and(|it| it.created() > stanza.created());
+                if is_old
+                    && !bases.contains_key(&stanza)
+                    && self.archives_of(cluster).await?.iter().all(|it| it.end.stanza != stanza)
+                {
+                    folder.child(stanza.as_str()).clear().await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn archive(&self) -> Archive {
+        let state = self.state();
+        let gap = state.gap.map(|(shard, since)| {
+            format!("WAL of shard {shard} from before {since:.0} is missing; later times need a new backup")
+        });
+        // A failover delays one point.
+        let is_late = state.checked.is_some_and(|checked| checked.elapsed() > 2 * self.interval());
+        let late = || state.error.clone().unwrap_or_else(|| "the archiving of WAL is behind".into());
+        Archive {
+            problem: gap.or_else(|| is_late.then(late)),
+            needs_backup_after: state.gap.map(|(_, since)| since),
+            until: state.until,
+        }
+    }
+}
+
+/// The labels of the base backups, each with its first point.
+fn by_stanza(backups: &[Details]) -> BTreeMap<Stanza, BTreeMap<String, Mark>> {
+    let mut stanzas = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (mark, base) in backups.iter().flat_map(|it| it.point.shards.iter().zip(&it.shards)) {
+        stanzas.entry(mark.stanza.clone()).or_default().insert(base.label.clone(), mark.clone());
+    }
+    stanzas
+}
+
+impl BackupCoordinator {
+    async fn archives_of(&self, cluster: &Folder) -> Result<Vec<archives::Archive>, Error> {
+        let target = self.options.backups.target().ok_or_else(|| Error::new("backups were turned off"))?;
+        if Folder::open(&target.s3)?.child(&target.cluster).to_string() != cluster.to_string() {
+            return Err(Error::new("spec.backup.s3 has changed"));
+        }
+        self.archives(&location(&target)).await
+    }
+}

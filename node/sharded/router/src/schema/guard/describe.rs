@@ -1,0 +1,261 @@
+//! Reads a shard's description of a database. Only relations that have changed since the last time are described again.
+//!
+//! | reader | finds the changes |
+//! |---|---|
+//! | DDL, and a statement that waits for the catalog | in the records of DDL (`changes.sql` in `quartet_plan`) |
+//! | the checks in the background, and all others if the records do not tell | by the stamps of all relations (`stamps.sql`), which need no records |
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use postgres_protocol::escape::escape_literal;
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan::catalog::changes::{Changes, Described, Hashes};
+use quartet_plan::catalog::snapshot::{DESCRIBE, Snapshot};
+
+use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::topology::Role;
+
+/// How many relations are remembered, for all instances and databases together. The database that was read last can have more.
+const RELATIONS_MAX: usize = 20_000;
+/// No row if the schema `quartet` has version 1.
+const DATABASE: &str = "SELECT pg_catalog.current_database(), \
+    pg_catalog.obj_description(pg_catalog.to_regnamespace('quartet')::pg_catalog.oid, 'pg_namespace') \
+    WHERE pg_catalog.to_regproc('quartet.describe_changes') IS NOT NULL";
+/// False before version 8, and no row without the schema.
+const HAS_BOOKMARKS: &str = "SELECT pg_catalog.to_regproc('quartet.current_bookmark') IS NOT NULL \
+    WHERE pg_catalog.to_regnamespace('quartet') IS NOT NULL";
+
+/// The entry of a snapshot's settings with the version of the schema `quartet`.
+const SCHEMA_VERSION: &str = "quartet.version";
+
+/// Relations by their stamps.
+type Relations = HashMap<String, Arc<Described>>;
+
+/// The most recently used last. A stamp stands for one description, so no entry is ever wrong.
+static KNOWN: Mutex<Vec<(Origin, Arc<Relations>)>> = Mutex::new(Vec::new());
+
+#[derive(Clone, PartialEq)]
+struct Origin {
+    shard: u16,
+    address: String,
+    database: String,
+}
+
+/// A snapshot that can be brought up to date.
+pub(crate) struct Bookmarked {
+    pub(crate) snapshot: Arc<Snapshot>,
+    hashes: Hashes,
+    /// Empty if the instance has no records of DDL.
+    bookmark: String,
+}
+
+/// What a shard shows to a client's transaction with DDL.
+pub(crate) struct Reading {
+    pub(crate) whole: Arc<Bookmarked>,
+    /// The part that was read this time. Only it has the owners for the current role, and what must be rewritten.
+    pub(super) fresh: Arc<Snapshot>,
+}
+
+impl Reading {
+    /// One for each shard. A shard reads everything if it has no `earlier` snapshot.
+    pub(crate) async fn of_all(
+        instances: &mut [&mut ServerConnection],
+        earlier: &[Arc<Bookmarked>],
+    ) -> Result<Vec<Self>, QueryError> {
+        let rewriting = instances.len() > 1;
+        let readings = instances
+            .iter_mut()
+            .enumerate()
+            .map(|(shard, instance)| Self::of(instance, earlier.get(shard), rewriting));
+        futures::future::join_all(readings).await.into_iter().collect()
+    }
+
+    async fn of(
+        instance: &mut ServerConnection,
+        earlier: Option<&Arc<Bookmarked>>,
+        rewriting: bool,
+    ) -> Result<Self, QueryError> {
+        if let Some(earlier) = earlier
+            && let Some(sql) = earlier.query_for_changes(rewriting)
+            && let Some(changes) = parse_changes(&instance.value(&sql).await?)?
+        {
+            let fresh = Arc::new(changes.alone()?);
+            return Ok(Self { whole: Arc::new(earlier.with(changes, instance.target.shard)?), fresh });
+        }
+
+        // An error would end the client's transaction.
+        let bookmark = match &instance.value(HAS_BOOKMARKS).await?[..] {
+            "t" => instance.value("SELECT quartet.current_bookmark()").await?,
+            _ => String::new(),
+        };
+        let (snapshot, hashes) = read(instance, rewriting).await?;
+        let fresh = Arc::new(snapshot);
+        Ok(Self { whole: Arc::new(Bookmarked { snapshot: fresh.clone(), hashes, bookmark }), fresh })
+    }
+}
+
+impl Bookmarked {
+    /// On one of the router's own connections, outside of a transaction.
+    pub(crate) async fn read(
+        admin: &mut ServerConnection,
+        earlier: Option<&Self>,
+    ) -> Result<Self, QueryError> {
+        if let Some(earlier) = earlier
+            && let Some(sql) = earlier.query_for_changes(false)
+            && let Some(changes) = parse_changes(&ask_records(admin, &sql).await?)?
+        {
+            return Ok(earlier.with(changes, admin.target.shard)?);
+        }
+
+        // Asks first, because the server would log the error of a missing function.
+        let bookmark = match &admin.value(HAS_BOOKMARKS).await?[..] {
+            "t" => ask_records(admin, "SELECT quartet.bookmark()").await?,
+            "f" => String::new(),
+            _ => {
+                return Err(SqlError::new(
+                    SqlState::INVALID_SCHEMA_NAME,
+                    "schema \"quartet\" does not exist",
+                )
+                .into());
+            }
+        };
+        let (snapshot, hashes) = read(admin, false).await?;
+        Ok(Self::new(snapshot, hashes, bookmark, admin.target.shard))
+    }
+
+    /// `None` if everything must be read.
+    fn query_for_changes(&self, rewriting: bool) -> Option<String> {
+        // Only a look at all columns shows whether `objects` are still needed.
+        let has_objects = !self.snapshot.objects.is_empty();
+        if self.bookmark.is_empty() || has_objects || has_old_functions(&self.snapshot) {
+            return None;
+        }
+        let bookmark = escape_literal(&self.bookmark);
+        Some(format!("{}; SELECT quartet.describe_since({bookmark}, true)", set_rewriting(rewriting)))
+    }
+
+    fn with(&self, changes: Changes, shard: u16) -> Result<Self, SqlError> {
+        let bookmark = changes.bookmark.clone();
+        let (mut snapshot, hashes) = changes.apply(&self.snapshot, &self.hashes)?;
+        if let Some(version) = self.snapshot.settings.get(SCHEMA_VERSION) {
+            snapshot.settings.insert(SCHEMA_VERSION.to_owned(), version.clone());
+        }
+        Ok(Self::new(snapshot, hashes, bookmark, shard))
+    }
+
+    fn new(mut snapshot: Snapshot, hashes: Hashes, bookmark: String, shard: u16) -> Self {
+        // Of the other shards, only names and OIDs are used. Columns take most of the memory.
+        if shard > 0 {
+            for relation in &mut snapshot.relations {
+                relation.columns = Vec::new();
+            }
+        }
+        Self { snapshot: Arc::new(snapshot), hashes, bookmark }
+    }
+}
+
+/// Whether the schema `quartet` is that of an earlier version.
+pub(super) fn has_old_functions(snapshot: &Snapshot) -> bool {
+    snapshot.settings.get(SCHEMA_VERSION).and_then(|text| text.parse().ok())
+        < Some(super::new_database::VERSION)
+}
+
+/// Waits for no lock on a user's table.
+pub(crate) async fn snapshot(instance: &mut ServerConnection) -> Result<Snapshot, QueryError> {
+    read(instance, false).await.map(|(snapshot, _)| snapshot)
+}
+
+/// At least one, in the order of the instances. With several shards, they have the statements that must be rewritten.
+pub(super) async fn snapshots(
+    instances: &mut [&mut ServerConnection],
+) -> Result<Vec<Arc<Snapshot>>, QueryError> {
+    let rewriting = instances.len() > 1;
+    let all = futures::future::join_all(instances.iter_mut().map(|instance| read(instance, rewriting))).await;
+    all.into_iter().map(|outcome| outcome.map(|(snapshot, _)| Arc::new(snapshot))).collect()
+}
+
+fn set_rewriting(rewriting: bool) -> &'static str {
+    if rewriting { "SET LOCAL quartet.rewriting = on" } else { "SET LOCAL quartet.rewriting = off" }
+}
+
+/// `None` if everything must be read.
+fn parse_changes(answer: &str) -> Result<Option<Changes>, SqlError> {
+    if answer.is_empty() { Ok(None) } else { Changes::parse(answer).map(Some) }
+}
+
+/// Empty if the records of DDL cannot be used: on a replica, or on a full volume.
+async fn ask_records(admin: &mut ServerConnection, sql: &str) -> Result<String, QueryError> {
+    if admin.target.role == Role::Replica {
+        return Ok(String::new());
+    }
+    match admin.value(sql).await {
+        Err(error @ QueryError::Postgres(_)) => {
+            tracing::debug!(why = error.describe(), "reading the whole catalog");
+            Ok(String::new())
+        }
+        answer => answer,
+    }
+}
+
+async fn read(instance: &mut ServerConnection, rewriting: bool) -> Result<(Snapshot, Hashes), QueryError> {
+    let Ok([database, version]) = <[String; 2]>::try_from(instance.query(DATABASE).await?.concat()) else {
+        return Ok((Snapshot::parse(&instance.value(DESCRIBE).await?)?, Hashes::new()));
+    };
+    let origin = Origin { shard: instance.target.shard, address: instance.target.address.clone(), database };
+    let known = recall(&origin);
+
+    let stamps = known.keys().map(String::as_str).collect::<Vec<_>>().join(",");
+    let sql = format!(
+        "{}; SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')",
+        set_rewriting(rewriting)
+    );
+    let mut rows = instance.query(&sql).await?.into_iter();
+    let database = Snapshot::parse(&rows.next().and_then(|mut row| row.pop()).unwrap_or_default())?;
+
+    let mut current = Relations::with_capacity(rows.len());
+    let mut relations = Vec::with_capacity(rows.len());
+    for row in rows {
+        let [stamp, owned, description] = <[String; 3]>::try_from(row).unwrap_or_default();
+        let described = match known.get(&stamp) {
+            Some(described) => described.clone(),
+            None => Arc::new(Described::parse(&description)?),
+        };
+
+        let mut own = Described::clone(&described);
+        own.relation.owned = owned == "t";
+        relations.push(own);
+        current.insert(stamp, described);
+    }
+    remember(&origin, current);
+
+    let (mut snapshot, hashes) = database.with_relations(relations);
+    snapshot.settings.insert(SCHEMA_VERSION.to_owned(), version);
+    Ok((snapshot, hashes))
+}
+
+fn recall(origin: &Origin) -> Arc<Relations> {
+    let known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known
+        .iter()
+        .find(|(other, _)| other == origin)
+        .map(|(_, relations)| relations.clone())
+        .unwrap_or_default()
+}
+
+fn remember(origin: &Origin, relations: Relations) {
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.retain(|(other, relations)| other != origin && !relations.is_empty());
+
+    // DDL reads all shards of its database, so they must not push each other out.
+    let mut count = relations.len() + known.iter().map(|(_, relations)| relations.len()).sum::<usize>();
+    known.retain(|(other, relations)| {
+        let stays =
+            count <= RELATIONS_MAX || (other.database == origin.database && other.shard != origin.shard);
+        if !stays {
+            count -= relations.len();
+        }
+        stays
+    });
+    known.push((origin.clone(), Arc::new(relations)));
+}

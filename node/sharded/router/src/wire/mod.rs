@@ -1,0 +1,4 @@
+//! Reads messages, and the formats of COPY.
+
+pub(crate) mod copy;
+pub(crate) mod frames;
