@@ -9,7 +9,9 @@ mod restore;
 mod room;
 mod state;
 mod steps;
+mod switchover;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,6 +39,7 @@ use crate::volume::{Volume, VolumeError};
 use jobs::Jobs;
 use parameters::Parameters;
 use room::Spare;
+use switchover::DrainState;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
@@ -108,6 +111,8 @@ pub(crate) struct Manager {
     /// Whether the running server has accepted connections, and how many before it have not, in a row.
     has_served: bool,
     failed_starts: u32,
+    /// How many of these starts may have failed because of the data.
+    failed_recoveries: u32,
     /// Why the last start failed, until a server serves or the data is repaired.
     start_error: Option<String>,
     /// See [`Self::check_crash`].
@@ -128,12 +133,15 @@ pub(crate) struct Manager {
     parameters: Parameters,
     /// The value of `drain_until` when the primary last changed. That request is fulfilled.
     drained: Option<Instant>,
+    drain: DrainState,
+    /// It has had a stop signal, and has nothing more to prepare.
+    is_stopping: bool,
 }
 
 /// A standby that is disconnected for longer has diverged from the primary, or needs WAL that is no longer kept.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
-/// A standby that fails to start this often has diverged from the primary, or is damaged.
-const FAILED_STARTS_MAX: u32 = 4;
+/// A standby whose recovery fails this often has diverged from the primary, or is damaged.
+const FAILED_RECOVERIES_MAX: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -154,6 +162,7 @@ impl Manager {
             standbys: Vec::new(),
             has_served: false,
             failed_starts: 0,
+            failed_recoveries: 0,
             start_error: None,
             checkpointer: None,
             oom_kills: OomKills::of_container(),
@@ -169,6 +178,8 @@ impl Manager {
             collations: Collations::default(),
             parameters: Parameters::default(),
             drained: None,
+            drain: DrainState::NotRequested,
+            is_stopping: false,
         };
         // The first report must already contain the facts.
         manager.update_facts();
@@ -178,22 +189,23 @@ impl Manager {
     /// Runs until the first stop signal.
     pub(crate) async fn run(mut self) {
         let mut stops = self.parts.stops.clone();
-        loop {
-            let turn = async {
-                let failed = self.run_next_step().await.err();
-                self.wait(failed).await;
-            };
-            tokio::select! {
-                () = turn => {}
-                _ = stops.wait_for(|stops| *stops > 0) => break,
-            }
+        tokio::select! {
+            never = self.run_steps() => match never {},
+            _ = stops.wait_for(|stops| *stops > 0) => {}
         }
-        self.running_step = None;
+        self.prepare_stop().await;
         self.shut_down().await;
     }
 
+    async fn run_steps(&mut self) -> Infallible {
+        loop {
+            let failed = self.run_next_step().await.err();
+            self.wait(failed).await;
+        }
+    }
+
     async fn run_next_step(&mut self) -> Result<(), StepError> {
-        self.check_exit()?;
+        self.check_exit().await?;
         self.clear_shared_memory();
         let status = self.parts.status.borrow_and_update().clone();
         self.check_space(&status).await;
@@ -201,6 +213,7 @@ impl Manager {
         self.check_parameters().await?;
         self.update_tunnel(&status.assignment).await?;
         self.configure(&status)?;
+        self.follow_drain(&status);
         self.update_facts();
         self.run_jobs(&status);
         let is_standby = status.probe.role == Role::Standby;
@@ -258,8 +271,8 @@ impl Manager {
         let current = status.server.is_some() && status.server == self.current_server();
         let role = if current { status.probe.role } else { Role::Stopped };
         if role != Role::Stopped {
-            (self.has_served, self.failed_starts) = (true, 0);
-            self.start_error = None;
+            self.has_served = true;
+            self.forget_failed_starts();
         }
         self.check_crash(status.probe.checkpointer.filter(|_| current));
         if role == Role::Primary {
@@ -400,7 +413,7 @@ impl Manager {
         };
         let disconnected = server != decide::Server::Down
             && self.following.is_some_and(|(_, since)| since.elapsed() > STUCK_AFTER);
-        let fails = server == decide::Server::Down && self.failed_starts >= FAILED_STARTS_MAX;
+        let fails = server == decide::Server::Down && self.failed_recoveries >= FAILED_RECOVERIES_MAX;
         let foreign = upstream(&status.assignment).is_some_and(|primary| self.has_other_history(primary));
         Situation {
             duty: if released { Duty::Wait } else { status.assignment.duty() },
@@ -417,9 +430,6 @@ impl Manager {
     /// Updates the facts for the next reports.
     fn update_facts(&self) {
         let saved = self.parts.volume.saved();
-        let until = *self.parts.drain_until.borrow();
-        let draining = until != self.drained && until.is_some_and(|until| Instant::now() < until);
-        let stopping = *self.parts.stops.borrow() > 0;
         let (data, synced) = (self.parts.volume.inspect(), self.jobs.synced);
         self.parts.facts.send_if_modified(|facts| {
             let new = Facts {
@@ -429,8 +439,8 @@ impl Manager {
                 led: saved.led,
                 joined: saved.joined,
                 followed: saved.followed,
-                leaving: stopping || draining,
-                stopping,
+                leaving: self.is_stopping || matches!(self.drain, DrainState::Leaving),
+                stopping: self.is_stopping,
                 full: self.full,
                 released: facts.released,
                 synced,

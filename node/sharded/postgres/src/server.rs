@@ -6,9 +6,9 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
-use quartet_supervise::Children;
+use quartet_supervise::{Children, Shutdown};
 use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process};
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -21,6 +21,9 @@ use crate::{config, output, wal, watchdog};
 const NICENESS: i32 = 15;
 /// How long the exit of a server waits for its last lines. A process that it has left may keep the pipe open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// PostgreSQL writes this file just before its recovery, when it has its libraries, shared memory and sockets.
+const OPTIONS_FILE: &str = "postmaster.opts";
 
 /// A running server. It is killed when this is dropped, or when it hangs.
 #[derive(Debug)]
@@ -30,6 +33,9 @@ pub(crate) struct Server {
     pid_file: PathBuf,
     ended: watch::Receiver<Option<String>>,
     start_error: watch::Receiver<Option<String>>,
+    /// The time of [`OPTIONS_FILE`] before this start.
+    previous_start: Option<SystemTime>,
+    is_stopping: bool,
 }
 
 impl Server {
@@ -45,6 +51,7 @@ impl Server {
         for lock in [data.join("postmaster.pid"), socket.with_added_extension("lock")] {
             let _ = fs::remove_file(lock);
         }
+        let previous_start = modified(&data.join(OPTIONS_FILE));
         let mut command = Command::new(programs.path("postgres"));
         command
             .arg("-D")
@@ -100,7 +107,23 @@ impl Server {
                 Err(error) => error.to_string(),
             }));
         });
-        Ok(Self { process, pid_file: data.join("postmaster.pid"), ended, start_error })
+        Ok(Self {
+            process,
+            pid_file: data.join("postmaster.pid"),
+            ended,
+            start_error,
+            previous_start,
+            is_stopping: false,
+        })
+    }
+
+    pub(crate) fn has_reached_recovery(&self) -> bool {
+        modified(&self.pid_file.with_file_name(OPTIONS_FILE)) != self.previous_start
+    }
+
+    /// Whether a shutdown has begun.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping
     }
 
     /// PostgreSQL's own words, if it has never accepted a session.
@@ -132,11 +155,22 @@ impl Server {
     }
 
     /// Shuts down: terminates all sessions, sends the remaining WAL to the standbys and makes a checkpoint.
-    pub(crate) async fn stop(&mut self, within: Duration, data: &Path) {
+    pub(crate) async fn stop(&mut self, data: &Path) {
+        self.is_stopping = true;
         self.signal(Signal::INT);
-        if tokio::time::timeout(within, self.ended()).await.is_err() {
-            tracing::warn!("PostgreSQL did not stop within {} s, killing it", within.as_secs());
-            self.kill(data).await;
+
+        let mut shutdown = Shutdown::new(Instant::now());
+        while tokio::time::timeout(PROGRESS_INTERVAL, self.ended()).await.is_err() {
+            // The main process only refuses clients.
+            let workers: Vec<_> = processes_in(data)
+                .into_iter()
+                .flatten()
+                .filter(|process| Some(*process) != self.process)
+                .collect();
+            if shutdown.has_stalled(&workers, Instant::now()) {
+                tracing::warn!("the shutdown of PostgreSQL makes no progress, killing it");
+                self.kill(data).await;
+            }
         }
     }
 
@@ -209,6 +243,10 @@ pub(crate) fn is_alive(process: i32) -> bool {
 fn replaying_process(data: &Path) -> Option<Pid> {
     let replays = |process: &Pid| read_proc(*process, "cmdline").split([' ', '\0']).nth(2) == Some("startup");
     processes_in(data).into_iter().flatten().find(replays)
+}
+
+fn modified(file: &Path) -> Option<SystemTime> {
+    fs::metadata(file).and_then(|file| file.modified()).ok()
 }
 
 fn read_proc(process: Pid, file: &str) -> String {

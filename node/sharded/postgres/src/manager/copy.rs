@@ -8,7 +8,8 @@ use quartet_supervise::state::folder_bytes;
 use quartet_topology::message::{Duty, Upstream};
 
 use super::progress::measured;
-use super::{FAILED_STARTS_MAX, Manager, StepError, upstream};
+use super::{FAILED_RECOVERIES_MAX, Manager, StepError, upstream};
+use crate::config::Config;
 use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
@@ -115,8 +116,8 @@ impl Manager {
                     self.clone_from(&tunnel, size).await?;
                 }
             }
-            self.start_error = None;
-            (self.rewound, self.failed_starts) = (repair != Repair::Copy, 0);
+            self.forget_failed_starts();
+            self.rewound = repair != Repair::Copy;
             Ok(())
         };
         tokio::select! {
@@ -135,7 +136,7 @@ impl Manager {
             _ if step == Step::Rewind || self.has_other_history(primary) => {
                 "its data cannot be rewound to the primary's timeline"
             }
-            _ if self.failed_starts >= FAILED_STARTS_MAX => "PostgreSQL does not start with its data",
+            _ if self.failed_recoveries >= FAILED_RECOVERIES_MAX => "PostgreSQL does not start with its data",
             _ => "it cannot replicate from its position; the primary may have removed that WAL",
         })
     }
@@ -174,10 +175,21 @@ impl Manager {
             &run_dir.join(REWIND_CONFIG).display().to_string(),
             "--no-sync",
         ];
+        let was_primary = self.parts.volume.data() == Data::Primary;
+        let crashed = self.control().await.filter(|control| was_primary && !control.shut_down);
         self.parts.volume.begin_rewind()?;
         self.parts.volume.save(|saved| saved.joined = false)?;
         // After a failure the rewind stays unfinished, so the next step is a copy.
-        let rewound = self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments).await;
+        let run = || self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments);
+        let mut rewound = run().await;
+        // If the recovery has failed, nothing is rewound yet. A parameter of the user may be the cause.
+        if let (Err(error), Some(control)) = (&rewound, crashed)
+            && self.control().await == crashed
+        {
+            tracing::warn!(%error, "the recovery before the rewind failed, trying it with default parameters");
+            self.write(REWIND_CONFIG, &format!("{}{keep_wal}\n", self.default_config(control)))?;
+            rewound = run().await;
+        }
         let output = rewound
             .inspect_err(|_| self.journal().record_full_copy("pg_rewind failed; the pod's log says why"))?;
         if self.control().await.is_some_and(|control| wal::is_missing(&data, control.consistent_at)) {
@@ -189,6 +201,26 @@ impl Manager {
         self.parts.volume.end_rewind()?;
         tracing::info!(address = tunnel.primary, output = output.trim(), "rewound to the primary");
         Ok(())
+    }
+
+    /// Of the user's parameters, this has only the limits with which the data was written.
+    fn default_config(&self, control: Control) -> String {
+        let limits = config::LIMITS.iter().zip(control.limits);
+        let config = Config {
+            name: "",
+            listen: self.parts.options.listen,
+            run_dir: &self.parts.options.run_dir,
+            volume_bytes: self.space.total,
+            pressure: self.space.pressure(),
+            parameters: &limits.map(|((name, _), value)| ((*name).to_owned(), value.to_string())).collect(),
+            own: self.id,
+            upstream: None,
+            upstream_is_full: false,
+            apply_delay_ms: 0,
+            standbys: &[],
+            tls: quartet_security::Mode::Off,
+        };
+        config.text()
     }
 
     /// `size`: that of the primary's databases, in bytes.

@@ -7,15 +7,17 @@ use quartet_topology::fence::FenceState;
 
 use super::{Manager, StepError};
 use crate::server::{Server, is_alive, kill_all};
+use crate::tools::ToolError;
 
 impl Manager {
     pub(super) fn journal(&self) -> &Journal {
         self.parts.options.backups.journal()
     }
 
-    pub(super) fn check_exit(&mut self) -> Result<(), StepError> {
+    pub(super) async fn check_exit(&mut self) -> Result<(), StepError> {
         let Some(how) = self.server.as_ref().and_then(Server::has_ended) else { return Ok(()) };
         tracing::warn!(how, "PostgreSQL exited");
+        let reached_recovery = self.server.as_ref().is_some_and(Server::has_reached_recovery);
         let start_error = self.server.take().and_then(|server| server.start_error());
         // Backends of a killed server continue until they notice it.
         kill_all(&self.parts.volume.pgdata());
@@ -30,7 +32,26 @@ impl Manager {
         let error = start_error.map_or(StepError::Exited(how), StepError::StartRefused);
         self.record_failure(&error.to_string());
         self.start_error = Some(error.to_string());
+        // Anything else, such as a parameter or a missing library, would stop a copy from starting too.
+        if reached_recovery || self.is_data_refused().await {
+            self.failed_recoveries += 1;
+        }
         Err(error)
+    }
+
+    pub(super) fn forget_failed_starts(&mut self) {
+        self.failed_starts = 0;
+        self.failed_recoveries = 0;
+        self.start_error = None;
+    }
+
+    /// Whether PostgreSQL refuses the directory or its control file even without parameters. It checks both to show this
+    /// setting.
+    async fn is_data_refused(&self) -> bool {
+        let data = self.parts.volume.pgdata().display().to_string();
+        let arguments = ["-C", "data_checksums", "-D", &data, "--config-file=/dev/null"];
+        let shown = self.parts.programs.run(&self.parts.children, "postgres", &arguments).await;
+        matches!(shown, Err(ToolError::Failed { .. }))
     }
 
     /// When one process crashes, the server replaces all others and recovers. Nothing else ends its checkpointer.

@@ -22,7 +22,6 @@ use crate::{config, passwords, wal};
 /// PostgreSQL deletes it at the end of the recovery.
 const SIGNAL: &str = "recovery.signal";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 const LOG_BYTES: u64 = 16 << 10;
 
 impl Manager {
@@ -121,7 +120,7 @@ impl Manager {
         let known = parts.inputs.borrow().passwords.clone();
         passwords::replace_all(&session, &known).await.map_err(failed)?;
         crate::moves::thaw(&local).await.map_err(failed)?;
-        server.stop(STOP_TIMEOUT, data).await;
+        server.stop(data).await;
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
 use quartet_topology::message::Role;
 
+use super::switchover::DrainState;
 use super::{Manager, upstream};
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
@@ -33,7 +34,7 @@ impl Manager {
             received: Lsn(status.probe.received),
             replayed: Lsn(status.probe.replayed),
             message,
-            draining: self.parts.facts.borrow().leaving,
+            draining: self.is_stopping || !matches!(self.drain, DrainState::NotRequested),
             schema_error: refused.or_else(|| self.jobs.problem.borrow().clone()),
             pending_restart: status.probe.pending_restart
                 && status.server == self.current_server()
@@ -52,7 +53,7 @@ impl Manager {
     }
 
     fn state(&self, status: &Status) -> InstanceState {
-        if *self.parts.stops.borrow() > 0 {
+        if self.is_stopping {
             return InstanceState::Stopping;
         }
         match self.running_step {

@@ -14,8 +14,7 @@ use crate::reporter::Released;
 use crate::server::{Server, kill_all};
 use crate::sql::{Local, SqlError, socket};
 
-/// Longer than a normal shutdown, whose checkpoint is short because one was made just before.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// For the last checkpoint before a shutdown. See [`super::switchover`] for those that may take longer.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(20);
 /// If the topology has not named a successor after this time, there is none.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -175,7 +174,7 @@ impl Manager {
     async fn stop_server(&mut self, cleanly: bool) {
         let data = self.parts.volume.pgdata();
         match &mut self.server {
-            Some(server) if cleanly => server.stop(STOP_TIMEOUT, &data).await,
+            Some(server) if cleanly || server.is_stopping() => server.stop(&data).await,
             Some(server) => server.kill(&data).await,
             // An interrupted `pg_rewind` may have left a server.
             None => kill_all(&data),
@@ -192,6 +191,7 @@ impl Manager {
     pub(super) async fn shut_down(mut self) {
         tracing::info!("stopping");
         let started = Instant::now();
+        self.is_stopping = true;
         self.update_facts();
         let mut stops = self.parts.stops.clone();
         let limit = self.parts.options.drain_timeout;
