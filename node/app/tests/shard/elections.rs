@@ -1,6 +1,7 @@
 //! Sequences of faults in which the wrong choice of a primary loses confirmed writes.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use quartet_client::database::Mode;
 use quartet_test_support::{Signal, until};
@@ -62,7 +63,9 @@ async fn a_restarted_replica_with_the_newest_writes_takes_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_hands_over_still_waits_for_its_replica() {
-    let mut cluster = Cluster::start(Layout::default()).await;
+    // With a delay, the primary does not wait for the replay of its last write first.
+    let mut cluster =
+        Cluster::start(Layout { apply_delay: Duration::from_millis(1), ..Layout::default() }).await;
     let (old, term, session) = (cluster.primary(0).await, cluster.term(0).await, cluster.session().await);
     insert(&session, 0..1).await;
     assert!(cluster.shards[0][old].signal_server(Signal::STOP, "walsender"));
@@ -171,7 +174,10 @@ async fn two_timelines_with_the_same_number_are_not_mixed() {
     cluster.shards[0][2].start();
     assert_eq!(chosen_after(&cluster, term).await, 2);
     let confirmed = insert(&cluster.session().await, 10..60).await;
-    cluster.shards[0][..2].iter_mut().for_each(Instance::start);
+    for instance in &mut cluster.shards[0][..2] {
+        instance.expected_copies = &["cannot be rewound"];
+        instance.start();
+    }
     cluster.streaming().await;
     for instance in 0..2 {
         assert_eq!(Vec::from_iter(cluster.rows(0, instance).await), confirmed);

@@ -12,6 +12,7 @@ use quartet_test_support::{Link, Signal, loopback, sized};
 
 use super::bank::{self, Bank};
 use super::cluster::Cluster;
+use super::instance::OVERLAPPING_FAULTS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -87,6 +88,7 @@ async fn random_faults_lose_no_transfer_and_tear_none() {
     link.set_delay(Duration::from_millis(1));
     let mut cluster = Cluster::new(&bank::layout(if seed % 2 == 1 { [2, 3] } else { [3, 2] }));
     for instance in cluster.shards.iter_mut().flatten() {
+        instance.expected_copies = OVERLAPPING_FAULTS;
         instance.advertised = link.to(loopback(instance.port)).await.port();
     }
     cluster.start_all().await;

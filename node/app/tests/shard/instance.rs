@@ -13,6 +13,10 @@ use tokio_postgres::Client;
 
 use super::cluster::{connect, connect_as};
 
+/// Why a fault during a rewind or a promotion, or soon after one, may cost a full copy.
+pub(crate) const OVERLAPPING_FAULTS: &[&str] = &["was interrupted", "pg_rewind failed", "cannot be rewound"];
+const FULL_COPY: &str = "replacing the data with a full copy";
+
 pub(crate) struct Instance {
     data: PathBuf,
     pub(crate) port: u16,
@@ -22,6 +26,8 @@ pub(crate) struct Instance {
     http: u16,
     /// The manager.
     pub(crate) process: Process,
+    /// The test fails if a full copy replaces its data for a cause that contains none of these texts.
+    pub(crate) expected_copies: &'static [&'static str],
 }
 
 impl Instance {
@@ -49,7 +55,15 @@ impl Instance {
             .env("QUARTET_PASSWORDS", folder.join("passwords"))
             .env("QUARTET_ADMIN_TOKEN_FILE", folder.join("token"))
             .env("QUARTET_BACKUPS", folder);
-        Self { data, port, advertised: port, admin, http, process: Process::logged(command, log) }
+        Self {
+            data,
+            port,
+            advertised: port,
+            admin,
+            http,
+            process: Process::logged(command, log),
+            expected_copies: &[],
+        }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
@@ -157,5 +171,13 @@ impl Instance {
 impl Drop for Instance {
     fn drop(&mut self) {
         self.kill();
+        if std::thread::panicking() {
+            return;
+        }
+
+        // Unlike the journal, the log outlasts restarts.
+        for copy in self.process.output().lines().filter(|line| line.contains(FULL_COPY)) {
+            assert!(self.expected_copies.iter().any(|cause| copy.contains(cause)), "unexpected: {copy}");
+        }
     }
 }

@@ -69,6 +69,7 @@ async fn a_copy_that_replaces_data_is_reported_with_its_cause_and_progress() {
     replica.kill();
     std::fs::remove_file(replica.data().join("pgdata/global/pg_control")).unwrap();
     link.set(SLOW);
+    replica.expected_copies = &["control file"];
     replica.start();
     let copy = replica.progress(LongTask::Copy, 1).await;
     assert!(copy.bytes < copy.total_bytes, "{copy:?}");
@@ -76,4 +77,25 @@ async fn a_copy_that_replaces_data_is_reported_with_its_cause_and_progress() {
     link.set(Speed::Full);
     until_true("the copy ends", async || replica.journal().await.progress.is_empty()).await;
     assert!(replica.journal().await.last_full_copy.unwrap().cause.contains("control file"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_that_cannot_start_with_their_data_are_copied() {
+    let mut cluster = Cluster::start(Layout { shards: vec![3], ..Layout::default() }).await;
+    let primary = cluster.primary(0).await;
+    let replicas = [(primary + 1) % 3, (primary + 2) % 3];
+
+    // PostgreSQL reads the first file before its recovery, and the second one in it.
+    for (ordinal, file) in replicas.into_iter().zip(["postgresql.auto.conf", "backup_label"]) {
+        let replica = &mut cluster.shards[0][ordinal];
+        replica.kill();
+        std::fs::write(replica.data().join("pgdata").join(file), "damaged\n").unwrap();
+        replica.expected_copies = &["does not start with its data"];
+        replica.start();
+    }
+    for ordinal in replicas {
+        let replica = &cluster.shards[0][ordinal];
+        until_true("it serves again", async || replica.serves().await).await;
+        assert!(replica.process.output().contains("does not start with its data"));
+    }
 }

@@ -25,6 +25,7 @@ mod router;
 mod sequences;
 mod space;
 mod streams;
+mod switchovers;
 mod tls;
 mod transfers;
 mod users;
@@ -59,7 +60,6 @@ async fn a_killed_primary_is_replaced_without_losing_rows() {
 
     cluster.shards[0][old].start();
     cluster.streaming().await;
-    assert_eq!(cluster.shards[0][old].journal().await.last_full_copy, None);
     writer.goes_on().await;
     // The first instance becomes the primary again, and must have all acknowledged rows.
     let (other, stopped_at) = (cluster.primary(0).await, Instant::now());

@@ -4,6 +4,7 @@ use quartet_test_support::{Signal, sized, until, until_true};
 
 use super::cluster::{Cluster, Layout};
 use super::space::Small;
+use super::users::edit;
 
 /// Returns the new primary.
 async fn fail_over(cluster: &mut Cluster, old: usize) -> usize {
@@ -13,7 +14,6 @@ async fn fail_over(cluster: &mut Cluster, old: usize) -> usize {
 
 async fn assert_rewound(cluster: &Cluster, old: usize) {
     cluster.streaming().await;
-    assert_eq!(cluster.shards[0][old].journal().await.last_full_copy, None);
     assert!(cluster.shards[0][old].process.output().contains("rewound to the primary"));
     assert_eq!(cluster.rows(0, old).await, cluster.rows(0, 1 - old).await);
 }
@@ -71,4 +71,31 @@ async fn a_primary_that_crashes_during_a_checkpoint_is_rewound() {
     fail_over(&mut small.cluster, old).await;
     small.cluster.shards[0][old].start();
     assert_rewound(&small.cluster, old).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parameter_with_which_no_server_starts_costs_no_copy() {
+    let mut cluster = Cluster::start(Layout::default()).await;
+    let set_huge_pages = |cluster: &Cluster, value: &str| {
+        edit(cluster, "database-0.json", |settings| {
+            settings["parameters"]["huge_pages"] = value.into();
+            // No machine has pages of this size.
+            settings["parameters"]["huge_page_size"] = "1kB".into();
+        });
+    };
+    let old = cluster.primary(0).await;
+    fail_over(&mut cluster, old).await;
+
+    // First the recovery before the rewind fails, and then each start as a replica.
+    set_huge_pages(&cluster, "on");
+    let instance = &mut cluster.shards[0][old];
+    instance.start();
+    until_true("five starts have failed", async || {
+        instance.process.output().matches("PostgreSQL exited").count() >= 5
+    })
+    .await;
+
+    set_huge_pages(&cluster, "off");
+    cluster.shards[0][old].start();
+    assert_rewound(&cluster, old).await;
 }

@@ -270,6 +270,7 @@ async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
         primary.query_one("SELECT sum(size)::int8 FROM pg_ls_waldir()", &[]).await.unwrap().get(0);
     assert!(size < 224 << 20, "{size}");
     // It waits in vain for the WAL that is gone.
+    small.cluster.shards[0][2].expected_copies = &["removed that WAL"];
     small.cluster.shards[0][2].start();
     until("it is copied again", async || (copies(&small) == 2).then_some(())).await;
     small.cluster.streaming().await;
@@ -292,6 +293,7 @@ async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
     small.cluster.shards[0][old].kill();
     small.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
     write_wal(&small, 16).await;
+    small.cluster.shards[0][old].expected_copies = &["has removed WAL"];
     small.cluster.shards[0][old].start();
     small.cluster.streaming().await;
     assert_eq!(small.cluster.rows(0, old).await, [1].into());

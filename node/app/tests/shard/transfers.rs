@@ -6,6 +6,7 @@ use std::time::Duration;
 use quartet_test_support::{Link, Signal, free_port, loopback, until};
 
 use super::cluster::{Cluster, Layout, connect};
+use super::instance::OVERLAPPING_FAULTS;
 use crate::transfers::{self, MEMBERS, Subject, Writer};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -13,6 +14,7 @@ async fn a_shard_survives_faults_during_a_copy_and_a_rewind() {
     let mut cluster = Cluster::new(&Layout { shards: vec![MEMBERS], ..Layout::default() });
     let mut link = Link::default();
     for instance in &mut cluster.shards[0] {
+        instance.expected_copies = OVERLAPPING_FAULTS;
         instance.advertised = free_port();
         link.relay(loopback(instance.advertised), loopback(instance.port), Duration::ZERO).await;
     }

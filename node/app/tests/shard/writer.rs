@@ -52,6 +52,11 @@ impl Writer {
         self.until(|all| all.iter().find(|write| write.at > since).map(|write| write.at)).await - since
     }
 
+    pub(crate) fn longest_pause(&self) -> Duration {
+        let all = self.acknowledged.lock().unwrap();
+        all.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap()
+    }
+
     pub(crate) async fn stop(self) -> Vec<i64> {
         self.task.abort();
         let _ = self.task.await;

@@ -95,6 +95,9 @@ impl Move<'_> {
                 if matches!(fault, Fault::NewServer) {
                     return self.new[shard][primary].kill_server();
                 }
+                for instance in &mut self.side(is_old)[shard] {
+                    instance.expected_copies = crate::shard::instance::OVERLAPPING_FAULTS;
+                }
                 self.side(is_old)[shard][primary].kill();
                 until("its lease ends", async || {
                     state(self.cluster).await.is_none_or(|it| it.term != term).then_some(())
