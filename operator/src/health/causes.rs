@@ -5,10 +5,10 @@ use std::{
     fmt,
 };
 
-use quartet_crds::conditions::{MESSAGE_LENGTH, Type};
+use quartet_crds::conditions::{MESSAGE_LENGTH, Reason, Type};
 use serde_json::Value;
 
-use super::{PodHealth, Standing, items_mut};
+use super::{PodHealth, Standing, condition, items_mut};
 use crate::{
     members::pods,
     plan::list,
@@ -66,6 +66,20 @@ pub(super) fn add_to_ready(pods: &[PodHealth<'_>], status: &mut Value) {
     let mut conditions = items_mut(status, "conditions").iter_mut();
     if let Some(ready) = conditions.find(|it| it["type"] == Type::Ready.as_str() && it["status"] != "True") {
         ready["message"] = appended(ready["message"].as_str().unwrap_or_default(), pods).into();
+    }
+}
+
+/// Failed backups do not make a resource Degraded, but that condition must not deny them.
+pub(super) fn point_to_backups(status: &mut Value) {
+    let backed_up = condition(status, Type::BackedUp);
+    if backed_up["status"] != "False" || backed_up["reason"] == Reason::BackupPending.as_str() {
+        return;
+    }
+    let mut conditions = items_mut(status, "conditions").iter_mut();
+    if let Some(degraded) = conditions
+        .find(|it| it["type"] == Type::Degraded.as_str() && it["reason"] == Reason::Healthy.as_str())
+    {
+        degraded["message"] = "Only the backups need attention: see the condition BackedUp.".into();
     }
 }
 

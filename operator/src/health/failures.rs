@@ -1,6 +1,6 @@
 //! Crashes of servers and containers, and full copies: their events, and each member's `lastFailure`.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{Container, ContainerStatus},
     apimachinery::pkg::apis::meta::v1::Time,
@@ -14,8 +14,6 @@ use crate::members::pods;
 
 /// Older crashes and copies get no event: an earlier operator has probably published one.
 const NEWS_SECONDS: i64 = 300;
-/// A kubelet marks a pod as not ready within this time after a container has ended.
-const NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(10);
 
 pub(super) struct Crash {
     pub(super) at: Timestamp,
@@ -60,7 +58,10 @@ impl PodHealth<'_> {
         } else {
             return None;
         };
-        let lasts = self.unready_since().is_some_and(|since| since.duration_since(at) <= NOTICED_WITHIN);
+        // A kubelet marks the pod as not ready before it starts the container again.
+        let restarted =
+            container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
+        let lasts = self.unready_since().is_some_and(|since| restarted.is_none_or(|start| since <= start.0));
         Some(Crash { at, message, outlook, lasts })
     }
 
@@ -93,10 +94,13 @@ impl Review<'_> {
         }
     }
 
+    pub(super) fn recorded_failure(&self, pod: &PodHealth<'_>) -> Option<LastFailure> {
+        LastFailure::deserialize(entry(self.before, &pod.name)?.get("lastFailure")?).ok()
+    }
+
     /// While a member stays down, further crashes are part of that outage. So a crash loop writes nothing.
     fn last_failure(&mut self, pod: &PodHealth<'_>) -> Option<LastFailure> {
-        let known = entry(self.before, &pod.name)
-            .and_then(|entry| LastFailure::deserialize(entry.get("lastFailure")?).ok());
+        let known = self.recorded_failure(pod);
         let outage = find(&self.outages, OutageScope::Member, Some(&pod.name));
         if let Some((since, cause)) = outage.and_then(|outage| Some((&outage.since, outage.cause.as_ref()?)))
         {

@@ -74,6 +74,7 @@ pub(crate) fn report(
     };
 
     causes::add_to_ready(pods, next);
+    causes::point_to_backups(next);
     if !is_hibernated {
         review.follow_members();
         review.follow_service(next);

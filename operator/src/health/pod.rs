@@ -45,7 +45,7 @@ pub(crate) enum Standing {
 }
 
 impl Answer<'_> {
-    /// For a pod that has no report.
+    /// The answer of a pod that makes no reports, such as a proxy. Only its readiness counts.
     pub(crate) const NOT_ASKED: Self =
         Self { standing: Standing::Working, message: None, is_draining: false };
 }

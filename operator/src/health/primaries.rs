@@ -2,6 +2,7 @@
 //!
 //! Between two primaries there may be none. An outage in the status then keeps the last one, and why it has left.
 
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_crds::{
     common::{Outage, OutageScope},
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use super::{PodHealth, Review, Standing, condition, items, items_mut};
 use crate::names;
 
-/// A crash this long before the operator misses a primary can be the cause.
+/// An older crash has happened while no operator looked, so anything may have followed it.
 const NOTICED_SECONDS: i64 = 30;
 
 impl Review<'_> {
@@ -69,8 +70,10 @@ impl Review<'_> {
         let note = format!("{} replaced {from} as the {role} at {}.", current.name, self.now);
         let planned = outage.cause.is_none();
         if let Some(first) = outage.cause {
-            // More may be known by now.
-            let cause = former.and_then(|former| self.failure_of(former)).unwrap_or(first);
+            // More may be known by now. What has happened to the pod since then is not the cause.
+            let crash = former.and_then(|former| self.fatal_crash(former, outage.since.0));
+            let lost_host = || Some(former.filter(|former| former.is_on_lost_host())?.fault()?.fact);
+            let cause = crash.or_else(lost_host).unwrap_or(first);
             self.warn("Failover", format!("{note} {from}: {cause}."));
         } else {
             self.inform("Switchover", note);
@@ -85,13 +88,18 @@ impl Review<'_> {
             return None;
         }
         let is_requested = condition(self.before, Type::Ready)["reason"] == Reason::SwitchingOver.as_str();
-        self.failure_of(former)
+        self.fatal_crash(former, self.now)
+            .or_else(|| Some(former.fault()?.fact))
             .or_else(|| (!is_requested && !former.is_working()).then(|| "it stopped serving".to_owned()))
     }
 
-    fn failure_of(&self, former: &PodHealth<'_>) -> Option<String> {
-        let crash = former.last_crash().filter(|crash| self.seconds_since(crash.at) <= NOTICED_SECONDS);
-        crash.map(|crash| crash.message).or_else(|| Some(former.fault()?.fact))
+    /// The crash that has ended a primary. It has not served since, or has crashed and returned between two statuses.
+    fn fatal_crash(&self, former: &PodHealth<'_>, missed_at: Timestamp) -> Option<String> {
+        let crash = former.last_crash().filter(|crash| crash.at <= missed_at)?;
+        let is_recorded = self.recorded_failure(former).is_some_and(|known| crash.at <= known.at.0);
+        let has_just_returned =
+            former.is_working() && !is_recorded && self.seconds_since(crash.at) <= NOTICED_SECONDS;
+        (crash.lasts || has_just_returned).then_some(crash.message)
     }
 }
 

@@ -1,5 +1,7 @@
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use quartet_crds::conditions::MESSAGE_LENGTH;
+use serde_json::json;
 
 use super::{Answer, PodHealth, Standing, causes};
 use crate::{galera_cluster, status::KEEP_DATA, storage_cluster};
@@ -51,4 +53,19 @@ fn a_member_of_a_raft_group_that_lost_its_data_gets_a_full_copy() {
     let cluster = storage_cluster::tests::cluster().three_members().wiped(1).settled();
     assert_eq!(cluster.told.reasons(), ["FullCopy"]);
     assert!(cluster.told.has("FullCopy", "files-1"));
+}
+
+#[test]
+fn degraded_does_not_deny_that_backups_fail() {
+    for (degraded, backed_up, reason, points) in [
+        ("Healthy", "False", "BackupFailed", true),
+        ("Healthy", "False", "BackupPending", false),
+        ("Healthy", "True", "BackupCurrent", false),
+        ("MembersUnready", "False", "BackupFailed", false),
+    ] {
+        let mut status = json!({"conditions": [
+            {"type": "Degraded", "reason": degraded}, {"type": "BackedUp", "status": backed_up, "reason": reason}]});
+        super::report(&[], false, &json!({}), &mut status, Timestamp::UNIX_EPOCH);
+        assert_eq!(status["conditions"][0].to_string().contains("BackedUp"), points, "{status}");
+    }
 }

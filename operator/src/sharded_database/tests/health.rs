@@ -11,7 +11,7 @@ const PRIMARY: &str = "store-shard-0-1";
 pub(super) struct World {
     store: ShardedDatabase,
     seen: Observed,
-    /// Of [`PRIMARY`].
+    /// The journal of [`PRIMARY`]. Those of the other pods are empty.
     journal: JournalReport,
     told: Told,
     second: i64,
@@ -78,6 +78,26 @@ impl World {
             out_of_memory,
             recovered: false,
         });
+    }
+
+    /// The kubelet has killed the primary's container and started it again.
+    fn restart_container(&mut self) {
+        let container = json!({"name": "instance", "image": "", "imageID": "", "ready": true, "restartCount": 1,
+            "state": {"running": {"startedAt": self.now()}},
+            "lastState": {"terminated": {"exitCode": 137, "finishedAt": self.now()}}});
+        self.patch_primary(&json!({"status": {"containerStatuses": [container]}}));
+    }
+
+    fn silence_primary(&mut self) {
+        self.stop_primary();
+        self.seen.shards[0].reports.remove(&1);
+        self.after(1);
+    }
+
+    fn assert_failover_blames(mut self, cause: &str) {
+        self.report(0).state = InstanceState::Primary;
+        self.after(1);
+        assert!(self.told.has("Failover", cause), "{:?}", self.told.events);
     }
 }
 
@@ -173,6 +193,28 @@ fn a_change_of_primary_is_planned_only_if_the_former_one_was_asked_to_leave() {
         let (reason, words) = cause.map_or(("Switchover", REPLICA), |cause| ("Failover", cause));
         assert!(world.told.has(reason, words), "{:?}", world.told.events);
     }
+}
+
+#[test]
+fn a_failover_blames_a_crash_only_if_it_has_ended_the_primary() {
+    for (seconds_served, cause) in [(0, "code 137"), (3, "no answer"), (14, "no answer")] {
+        let mut world = World::healthy();
+        world.restart_container();
+        world.after(seconds_served);
+        world.silence_primary();
+        world.assert_failover_blames(cause);
+    }
+
+    let mut crashed_later = World::healthy();
+    crashed_later.silence_primary();
+    crashed_later.after(1);
+    crashed_later.restart_container();
+    crashed_later.assert_failover_blames("no answer");
+
+    let mut already_back = World::healthy();
+    already_back.restart_container();
+    already_back.report(1).state = InstanceState::Standby;
+    already_back.assert_failover_blames("code 137");
 }
 
 #[test]
