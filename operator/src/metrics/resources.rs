@@ -7,8 +7,11 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use quartet_crds::conditions::{Reason, Type};
-use serde_json::Value;
+use quartet_crds::{
+    common::OutageScope,
+    conditions::{Reason, Type},
+};
+use serde_json::{Value, json};
 
 use crate::progress::{Records, Steps, tasks};
 
@@ -36,8 +39,9 @@ pub(super) struct Measurements {
 /// The later steps of a start have the same reasons as an outage. Only what came before tells them apart.
 #[derive(Clone, Copy, Default)]
 enum Start {
-    /// Also assumed by an operator that has just started, so that it hides no outage.
+    /// This operator has not seen the resource yet.
     #[default]
+    Unknown,
     Complete,
     Hibernated,
     Running {
@@ -65,20 +69,23 @@ impl Measurements {
         let has_advanced = steps.is_some_and(|steps| self.records.update(steps, now));
         self.advances += u64::from(has_advanced);
 
-        self.start = self.next_start(has_advanced, now);
+        self.start = self.next_start(status, has_advanced, now);
         self.is_starting = matches!(self.start, Start::Running { advanced_at } if now.duration_since(advanced_at) < START_TIMEOUT);
     }
 
-    fn next_start(&self, has_advanced: bool, now: Timestamp) -> Start {
+    fn next_start(&self, status: &Value, has_advanced: bool, now: Timestamp) -> Start {
         let available = self.conditions.iter().find(|[name, ..]| name == Type::Available.as_str());
-        let Some([_, _, reason]) = available.filter(|[_, status, _]| status != "True") else {
+        let Some([_, _, reason]) = available.filter(|[_, holds, _]| holds != "True") else {
             return Start::Complete;
         };
         if reason == Reason::Hibernated.as_str() {
             return Start::Hibernated;
         }
 
+        // The status records an outage of the service only if the resource has been Available.
+        let mut outages = status["outages"].as_array().into_iter().flatten();
         let advances = match self.start {
+            Start::Unknown => !outages.any(|outage| outage["of"] == json!(OutageScope::Service)),
             Start::Complete => reason == Reason::NotFounded.as_str(),
             Start::Hibernated => true,
             Start::Running { .. } => has_advanced,

@@ -10,6 +10,7 @@ use quartet_crds::{
     common::{Import, UriRef},
     conditions::{Reason, Type},
 };
+use serde_json::json;
 
 use crate::{
     children::secrets::text,
@@ -18,7 +19,9 @@ use crate::{
         alerts::{Case, MINUTES, NONE, NOT_READY, Stories, Story, set_unready},
     },
     galera_cluster::{self, GaleraClusters, LiveCluster},
+    health,
     metrics::Metrics,
+    reconcile::common,
     storage_cluster::{self, StorageClusters},
 };
 
@@ -132,21 +135,32 @@ fn a_start_is_told_from_an_outage() {
 }
 
 fn check_starts<M: Model>(mut cluster: Cluster<M>) {
-    let metrics = Metrics::default();
-    let is_starting = |cluster: &Cluster<M>| {
-        let status = serde_json::to_value(cluster.status()).unwrap();
-        super::publish::<M::Kind>(
-            &metrics,
-            &cluster.resource,
-            &cluster.seen(),
-            &status,
+    let is_starting_for = |metrics: &Metrics, cluster: &Cluster<M>| {
+        let mut status = json!(cluster.status());
+        let is_hibernated = common::<M::Kind>(&cluster.resource).hibernated;
+        health::report(
+            &[],
+            is_hibernated,
+            &json!(cluster.resource)["status"],
+            &mut status,
             cluster.inputs().now,
         );
+        super::publish::<M::Kind>(metrics, &cluster.resource, &cluster.seen(), &status, cluster.inputs().now);
         metrics
             .text()
             .unwrap()
             .lines()
             .any(|line| line.starts_with("quartet_starting") && line.ends_with(" 1"))
+    };
+    let metrics = Metrics::default();
+    let is_starting = |cluster: &Cluster<M>| {
+        let is_starting = is_starting_for(&metrics, cluster);
+        assert_eq!(
+            is_starting_for(&Metrics::default(), cluster),
+            is_starting,
+            "after a restart of the operator"
+        );
+        is_starting
     };
 
     for start in ["creation", "end of a hibernation"] {
@@ -169,5 +183,5 @@ fn check_starts<M: Model>(mut cluster: Cluster<M>) {
 
     assert!(is_starting(&cluster));
     cluster.wait(3600);
-    assert!(!is_starting(&cluster), "a start that is stuck");
+    assert!(!is_starting_for(&metrics, &cluster), "a start that is stuck");
 }
