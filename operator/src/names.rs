@@ -141,6 +141,34 @@ pub(crate) fn pods<'a>(set: &str, ordinals: impl IntoIterator<Item = &'a u16>) -
     crate::plan::list(ordinals.into_iter().map(|ordinal| member(set, *ordinal)))
 }
 
+/// Names the pods in a message of a shard's topology, which knows only ordinals: `instance 0`, `instances 0, 2`.
+pub(crate) fn in_place_of_ordinals(set: &str, message: &str) -> String {
+    fn number(text: &str) -> Option<(u16, &str)> {
+        let (word, rest) = text.split_at(text.find([' ', ',', ':']).unwrap_or(text.len()));
+        Some((word.parse().ok()?, rest))
+    }
+
+    let mut named = String::new();
+    let mut rest = message;
+    while let Some((word, after)) = rest.split_once(' ') {
+        rest = after;
+        let mut ordinals = Vec::new();
+        let mut next = number(rest).filter(|_| matches!(word, "Instance" | "instance" | "instances"));
+        while let Some((ordinal, after)) = next {
+            ordinals.push(ordinal);
+            rest = after;
+            next = rest.strip_prefix(", ").and_then(number);
+        }
+
+        if ordinals.is_empty() {
+            named.extend([word, " "]);
+        } else {
+            named.push_str(&pods(set, &ordinals));
+        }
+    }
+    named + rest
+}
+
 /// The claim that a StatefulSet creates for a member.
 pub fn claim(resource: &str, ordinal: u16) -> String {
     format!("{VOLUME}-{resource}-{ordinal}")
@@ -201,6 +229,19 @@ mod tests {
             revision_label,
         ] {
             assert!(name.len() <= 63, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_message_of_the_topology_gets_the_names_of_pods() {
+        let unchanged = "no instance knows, an  instance 10.0.0.1 has at most 9 instances ";
+        for (message, named) in [
+            ("Instance 1 is becoming the primary", "db-1 is becoming the primary"),
+            ("Waiting for instances 0, 1, 2: it may", "Waiting for db-0, db-1 and db-2: it may"),
+            ("the primary, instance 0, is missing. Instance 12", "the primary, db-0, is missing. db-12"),
+            (unchanged, unchanged),
+        ] {
+            assert_eq!(in_place_of_ordinals("db", message), named);
         }
     }
 

@@ -169,7 +169,7 @@ async fn routers(stage: Stage) -> Result<()> {
     admin.lose(&primary).await?;
     cluster.change(json!({"paused": false})).await?;
     let replica = u8::from(primary.ends_with("-0"));
-    let hint = format!("Instance {replica} is the most advanced replica");
+    let hint = format!("store-shard-0-{replica} is the most advanced replica");
     let asked = cluster.wait_status("the request to choose a primary", DEADLINE, |status| {
         ensure!(status.conditions.iter().any(|it| it.message.contains(&hint)), "no message says {hint:?}");
         Ok(())

@@ -47,5 +47,5 @@ pub async fn call(ctx: &Context, seen: &LiveCluster, call: &Call) -> Result<(), 
         Command::Bootstrap(command) => manager.bootstrap(command).await,
         Command::Drain(command) => manager.drain(command).await,
     };
-    response.map_err(|error| call.failed(error))
+    response.map_err(|error| call.failed_in(&seen.members, error))
 }

@@ -244,6 +244,10 @@ async fn a_rejected_command_is_a_conflict_and_a_missing_response_is_transient() 
     for ordinal in [1, 2, 9] {
         let failed = ask(ordinal).await;
         assert_eq!(failed.class, Class::Transient, "{}", failed.chain());
-        assert!(failed.chain().contains(&format!("member {ordinal}")), "{}", failed.chain());
+        assert!(
+            failed.chain().contains(&format!("cannot ask shop-{ordinal} to bootstrap")),
+            "{}",
+            failed.chain()
+        );
     }
 }

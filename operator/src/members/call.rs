@@ -8,6 +8,7 @@ use super::{Members, observe::member_client};
 use crate::{
     failure::{Class, Failure},
     kube::Context,
+    names,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ impl<Command: Display> Display for Call<Command> {
 impl<Command: Display> Call<Command> {
     pub fn member(&self, ctx: &Context, members: &Members) -> Result<MemberClient, Failure> {
         member_client(ctx, members, self.ordinal)
-            .map_err(|why| Failure::new(Class::Transient, format!("{self}: {why}")))
+            .map_err(|why| Failure::new(Class::Transient, format!("{}: {why}", self.with_pod(members))))
     }
 
     /// The member rejected the command because its state is not the planned one. Retried soon.
@@ -39,6 +40,17 @@ impl<Command: Display> Call<Command> {
             _ => Class::Transient,
         };
         Failure::caused(class, self.to_string(), error)
+    }
+
+    /// Like [`Self::failed`], but names the pod, because the status shows the failure.
+    pub(crate) fn failed_in(&self, members: &Members, error: AdminError) -> Failure {
+        let mut failure = self.failed(error);
+        failure.what = self.with_pod(members);
+        failure
+    }
+
+    fn with_pod(&self, members: &Members) -> String {
+        format!("cannot ask {} to {}", names::member(members.set_name(), self.ordinal), self.command)
     }
 }
 

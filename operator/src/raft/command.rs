@@ -55,7 +55,13 @@ impl fmt::Display for Command {
 }
 
 pub async fn call(ctx: &Context, seen: &Observed, call: &Call) -> Result<(), Failure> {
-    let member = call.member(ctx, &seen.members)?;
+    let command = match &call.command {
+        Command::ChangeMembership(_) => "change the membership".to_owned(),
+        command => command.to_string(),
+    };
+    let brief = members::call::Call { ordinal: call.ordinal, command };
+
+    let member = brief.member(ctx, &seen.members)?;
     let answer = match &call.command {
         Command::Found(command) => member.found(command).await,
         Command::ChangeMembership(command) => member.change_membership(command).await,
@@ -63,7 +69,7 @@ pub async fn call(ctx: &Context, seen: &Observed, call: &Call) -> Result<(), Fai
         Command::Recover(command) => member.recover(command).await.map(|()| CommandOutcome::default()),
         Command::Reset(command) => member.reset(command).await,
     };
-    let refusals = refusals(&answer.map_err(|error| call.failed(error))?);
+    let refusals = refusals(&answer.map_err(|error| brief.failed_in(&seen.members, error))?);
     refusals.map_or(Ok(()), |refusals| Err(call.refused(&refusals)))
 }
 

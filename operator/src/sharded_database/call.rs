@@ -36,8 +36,9 @@ pub async fn call(ctx: &Context, seen: &Observed, call: &Call) -> Result<(), Fai
         Call::Router(call) => raft::call(ctx, &seen.routers, call).await,
         Call::Drain { shard, ordinal, command } => {
             let call = members::call::Call { ordinal: *ordinal, command: drain(*shard) };
-            let instance = InstanceClient::new(call.member(ctx, &seen.shards[usize::from(*shard)].members)?);
-            instance.drain(command).await.map_err(|error| call.failed(error))
+            let members = &seen.shards[usize::from(*shard)].members;
+            let instance = InstanceClient::new(call.member(ctx, members)?);
+            instance.drain(command).await.map_err(|error| call.failed_in(members, error))
         }
     }
 }

@@ -163,7 +163,12 @@ async fn record(ctx: &Context, obj: &ShardedDatabase, parent: &Parent) -> Result
 async fn one_shard(ctx: &Context, set: &Set, instances: i32) -> Result<Shard, Failure> {
     let report = |member| async move { InstanceClient::new(member).report().await };
     let ordinal = |report: &InstanceReport| u16::try_from(report.ordinal).unwrap_or(u16::MAX);
-    observe::observe(ctx, set, instances, 0, report, ordinal).await
+    let mut shard: Shard = observe::observe(ctx, set, instances, 0, report, ordinal).await?;
+
+    for message in shard.reports.values_mut().filter_map(|report| report.message.as_mut()) {
+        *message = names::in_place_of_ordinals(&set.name, message);
+    }
+    Ok(shard)
 }
 
 async fn shards(

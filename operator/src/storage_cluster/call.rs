@@ -35,7 +35,7 @@ pub(super) async fn call(ctx: &Context, seen: &Observed, call: &Call) -> Result<
             call.member(ctx, &seen.cluster.members)?
                 .arrange(command)
                 .await
-                .map_err(|error| call.failed(error))
+                .map_err(|error| call.failed_in(&seen.cluster.members, error))
         }
     }
 }
