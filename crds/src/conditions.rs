@@ -49,6 +49,7 @@ words! {
         WriterRequired: "GaleraCluster: the applications that use certain sequences must all connect to `NAME-writer`. Absent otherwise. Ready does not depend on it.",
         Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects.",
         Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
+        VolumesCannotGrow: "With `storage.maxSize`: a volume cannot [grow](operations.md#let-volumes-grow). Absent otherwise. Ready does not depend on it.",
     }
 }
 
@@ -236,6 +237,14 @@ words! {
             => "Read `status.move.preview`. Then set `moves.preview` to false, or revert the spec.",
         Following: "ShardedDatabase: the standby replays the source's archive. It serves no clients."
             => "To promote it, set `restore.follow` to false.",
+        WaitingForBackup: "The rolling update [waits for a running backup](upgrade.md#updates-wait-for-a-backup). Clients are served."
+            => "To give up that backup, run `kubectl quartet restart`.",
+        MaxSizeReached: "A volume is 80 % full, and has reached `storage.maxSize`."
+            => "Increase that, or delete data.",
+        ExpansionFailed: "The API server refuses a larger claim, or the volume or its file system has not followed it."
+            => "Remove the cause in the message, such as a quota. The expansion then continues.",
+        ExpansionNotAllowed: "`storage.maxSize` is set, but the StorageClass does not allow expansion."
+            => "Set its `allowVolumeExpansion` if its driver supports that, or [move to another](operations.md#move-to-another-storageclass).",
     }
 }
 

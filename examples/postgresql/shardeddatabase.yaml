@@ -7,7 +7,7 @@ spec:
   shards: 1
   replicasPerShard: 2
   replication: {mode: sync} # a commit waits for one replica
-  storage: {size: 50Gi}
+  storage: {size: 50Gi, maxSize: 500Gi} # the StorageClass must allow expansion
   resources:
     requests: {cpu: "1", memory: 4Gi}
     limits: {memory: 4Gi}

@@ -24,7 +24,7 @@ use crate::{
     failure::Failure,
     health::PodHealth,
     kube::Context,
-    members::Members,
+    members::{Members, expansion::DataVolumes},
     plan::{Guard, ObjectKind, Plan},
     progress::Steps,
     security::Secured,
@@ -128,6 +128,11 @@ pub trait Kind: Send + Sync + 'static {
         members_of::<Self>(obj, seen).into_iter().map(|members| Quorum::majority(members, u16::MAX)).collect()
     }
 
+    /// The volumes that `storage.maxSize` applies to.
+    fn volumes<'a>(_valid: &Self::Valid, _seen: &'a Self::Observed) -> Vec<DataVolumes<'a>> {
+        Vec::new()
+    }
+
     /// Adds the long operations that can keep the resource from being Ready. Restarts of pods are known already.
     fn progress(_obj: &Self::Resource, _seen: &Self::Observed, _steps: &mut Steps) {}
 
@@ -154,6 +159,11 @@ pub trait Kind: Send + Sync + 'static {
     fn is_disruptive(_call: &Self::Call) -> bool {
         false
     }
+
+    /// Whether the command is no part of the plan's step, so that it is also sent while that waits for a backup.
+    fn is_upkeep(_call: &Self::Call) -> bool {
+        false
+    }
 }
 
 /// The part of the spec that every kind has.
@@ -177,6 +187,9 @@ pub fn plan<K: Kind>(
     let mut plan = if common.paused { Plan::paused() } else { K::plan(obj, valid, seen, inputs) };
     for members in members_of::<K>(obj, seen) {
         updates::request_restart(&mut plan, kube::Resource::meta(obj), members);
+    }
+    for volumes in K::volumes(valid, seen) {
+        volumes.size_new_claims(&mut plan);
     }
     if !common.network_policy.enabled {
         let policies = plan.apply.extract_if(.., |child| child.object.kind() == ObjectKind::NetworkPolicy);

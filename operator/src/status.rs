@@ -132,6 +132,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::Securing
             | Reason::Shrinking
             | Reason::StartingMembers
+            | Reason::WaitingForBackup
             | Reason::WaitingForMembers
     )
 }

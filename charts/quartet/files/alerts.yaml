@@ -28,7 +28,7 @@ groups:
           summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not available to its clients"
       - alert: QuartetNotReady
         expr: |-
-          max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status!="True", reason!~"Hibernated|Paused"}) == 1
+          max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status!="True", reason!~"Hibernated|Paused|WaitingForBackup"}) == 1
             unless max by (kind, resource_namespace, resource) (increase(quartet_progress_total[5m])) > 0
         for: 30m
         labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
@@ -83,6 +83,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value }} elections or restarts in 30 minutes"
+      - alert: QuartetVolumesCannotGrow
+        expr: |-
+          max by (kind, resource_namespace, resource, reason) (quartet_condition{condition="VolumesCannotGrow", status="True"}) == 1
+        for: 5m
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: a volume cannot grow: {{ $labels.reason }}"
       - alert: QuartetScrapeFailing
         expr: |-
           min by (namespace, resource, pod) (up{resource!=""}) == 0

@@ -6,6 +6,7 @@ mod egress;
 mod options;
 mod restore;
 pub(crate) mod restored;
+pub(crate) mod running;
 pub(crate) mod schedule;
 mod settings;
 #[cfg(test)]

@@ -20,6 +20,7 @@ use crate::{
     kube::apply::belongs_to_earlier_resource,
     members::{
         Members, class,
+        expansion::expansion,
         volumes::{is_below, is_pending, requested},
     },
     names,
@@ -72,7 +73,8 @@ fn claim(
     let present = requested(live)?;
     let wanted = storage.size.as_str();
     // Kubernetes lowers a request only to a size above that of the volume.
-    let changes = quantity::compare(wanted, present) == Some(Ordering::Greater) || is_below(live, wanted);
+    let takes_back = is_below(live, wanted) && expansion(live).is_none();
+    let changes = quantity::compare(wanted, present) == Some(Ordering::Greater) || takes_back;
     let is_fixed =
         class::is_other(live, storage.storage_class_name.as_deref()) && !class::can_expand(members, live);
     // Never omitted: a field that was applied once and is then omitted would be removed.
@@ -135,7 +137,7 @@ pub(super) fn template(
     }
 }
 
-fn of_size(size: &str) -> VolumeResourceRequirements {
+pub(crate) fn of_size(size: &str) -> VolumeResourceRequirements {
     VolumeResourceRequirements {
         requests: Some(BTreeMap::from([("storage".to_owned(), Quantity(size.to_owned()))])),
         ..VolumeResourceRequirements::default()

@@ -28,7 +28,10 @@ use crate::{
     failure::Failure,
     health::{Answer, PodHealth, Standing},
     kube::Context,
-    members::Members,
+    members::{
+        Members,
+        expansion::{DataVolumes, FileSystem},
+    },
     names,
     plan::{ObjectKind, Plan},
     progress::Steps,
@@ -112,6 +115,10 @@ impl Kind for GaleraClusters {
         Some((&seen.members, seen.member_for_backup()))
     }
 
+    fn volumes<'a>(valid: &Valid, seen: &'a LiveCluster) -> Vec<DataVolumes<'a>> {
+        vec![data_volumes(valid, seen)]
+    }
+
     fn progress(obj: &GaleraCluster, seen: &LiveCluster, steps: &mut Steps) {
         for report in seen.reports() {
             let member = report.ordinal.to_string();
@@ -157,6 +164,13 @@ impl Kind for GaleraClusters {
         let valid = verdict.valid.map(|valid| in_effect(obj, valid, seen));
         status::status(obj, seen, &Verdict { valid: valid.as_ref(), ..*verdict })
     }
+}
+
+fn data_volumes<'a>(valid: &Valid, seen: &'a LiveCluster) -> DataVolumes<'a> {
+    DataVolumes::new(valid.parent.set(Some(MEMBER)), &valid.spec.storage, &seen.members, |ordinal| {
+        let report = seen.report(ordinal)?;
+        Some(FileSystem { total_bytes: report.disk_total_bytes, free_bytes: report.disk_free_bytes })
+    })
 }
 
 fn in_effect(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster) -> Valid {

@@ -268,8 +268,8 @@ impl Conditions<'_> {
             (0..members).filter(|ordinal| view.seen.report(*ordinal).is_some_and(is)).collect::<Vec<u16>>()
         };
         // First, because a full volume may cause all other problems.
-        let requested = view.valid.spec.storage.size.bytes().and_then(|bytes| u64::try_from(bytes).ok());
-        let full = matching(&|report| is_nearly_full(report, requested.unwrap_or(u64::MAX)));
+        let requested = super::data_volumes(view.valid, view.seen).grown_bytes;
+        let full = matching(&|report| is_nearly_full(report, requested));
         if !full.is_empty() {
             let message = format!(
                 "The volumes of {} are nearly full. All members become read-only before one is full. \

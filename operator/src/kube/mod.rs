@@ -16,6 +16,7 @@ pub mod accepted;
 pub mod apply;
 pub mod backoff;
 pub mod cache;
+pub(crate) mod claims;
 pub mod events;
 mod fields;
 pub mod leader;
@@ -25,7 +26,7 @@ pub mod store;
 pub(crate) mod unchanged;
 pub mod watch;
 
-/// Field manager of everything that the operator writes.
+/// Field manager of the children and the status.
 pub const FIELD_MANAGER: &str = "quartet-operator";
 
 /// Timeout of every request to the API server.

@@ -5,6 +5,7 @@
 pub mod call;
 pub(crate) mod class;
 pub mod connections;
+pub mod expansion;
 pub mod hibernate;
 pub mod observe;
 pub mod pods;

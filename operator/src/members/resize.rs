@@ -20,6 +20,8 @@ use crate::{
 
 /// Annotation of a StatefulSet: the size that its volumes should have.
 pub(crate) const SIZE: &str = "quartet.dev/volume-size";
+/// Annotation of a StatefulSet whose volumes have grown beyond that: the size of new ones.
+pub(super) const GROWN_SIZE: &str = "quartet.dev/grown-size";
 
 /// A younger claim may be about to get an existing volume.
 const BINDING_TIME: SignedDuration = SignedDuration::from_secs(30);
@@ -41,7 +43,7 @@ pub(crate) fn complete<Call>(
     let live = members.stateful_set.as_ref()?;
     let template = volumes::template(live)?;
     let planned = plan.stateful_set(&live.name_any())?;
-    let size = wanted(planned)?.to_owned();
+    let size = planned.annotations().get(GROWN_SIZE).map(String::as_str).or(wanted(planned))?.to_owned();
     let wanted_class = class::wanted(planned).map(str::to_owned);
     let differs = |claim: &PersistentVolumeClaim| {
         requested(claim).and_then(|own| quantity::compare(own, &size)).is_some_and(Ordering::is_ne)

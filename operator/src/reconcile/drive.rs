@@ -2,6 +2,7 @@
 
 mod decide;
 mod prepare;
+mod volumes;
 
 use std::{fmt::Write, time::Duration};
 
@@ -28,7 +29,7 @@ use crate::{
         apply::{self, Applied},
         status, store,
     },
-    members::class,
+    members::{class, expansion::VolumeAction},
     names,
     plan::{Grounds, ObjectKind, Plan},
     progress,
@@ -265,6 +266,7 @@ async fn report<K: Kind>(
     stalled::report(&mut next, situation.inputs.now);
     problem::report(&mut next);
     class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
+    Box::pin(volumes::expand(ctx, situation, &mut next)).await;
     let quorums = K::quorums(&situation.obj, &situation.seen);
     Box::pin(spread::report(ctx, &quorums, &mut next, situation.inputs.now)).await;
     progress::publish::<K>(&ctx.metrics, &situation.obj, &situation.seen, &next, situation.inputs.now);
@@ -338,6 +340,8 @@ async fn publish_events<K: Kind>(ctx: &Context, situation: &Situation<K>, outcom
         ctx.events
             .publish(&about, EventType::Normal, "Reconcile", reason, &with_warning(&plan.message))
             .await;
+    } else if plan.reason == Reason::WaitingForBackup {
+        ctx.events.publish(&about, EventType::Normal, "Reconcile", plan.reason.as_str(), &plan.message).await;
     }
     for fault in &situation.faults {
         publish_fault(ctx, &about, fault).await;
@@ -391,6 +395,11 @@ impl<K: Kind> Situation<K> {
             if let Some(change) = apply::find(ctx, &self.parent, &child).await?.dry_run().await? {
                 notes.push(format!("{}/{}: {change}", child.object.kind(), child.name()));
                 shown.apply.push(child);
+            }
+        }
+        for step in volumes::steps(self) {
+            if let VolumeAction::Expand { size, .. } = step.action {
+                notes.push(format!("expand the volume of {} to {size}", step.pod));
             }
         }
         let _ = write!(text, "{shown}");

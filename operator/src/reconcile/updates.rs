@@ -1,7 +1,9 @@
 //! When pods restart without a change of the spec: on request, and for a new operator.
 //!
-//! A resource that waits for its window or its turn keeps its live pod templates. So it has no outdated pods, and all
-//! other work continues.
+//! A resource that waits for its window, a backup or its turn keeps its live pod templates. So it has no outdated pods,
+//! and all other work continues.
+
+pub(super) mod backup;
 
 use std::{
     collections::HashMap,
@@ -23,7 +25,7 @@ use serde_json::json;
 
 use super::{Fault, Settings};
 use crate::{
-    backup::schedule,
+    backup::{Decision, View, running::BackupWait, schedule},
     children::{Parent, hash},
     console::access::Key,
     failure::Failure,
@@ -49,6 +51,8 @@ pub(crate) const WAITS: &str = "The restart for the new operator is waiting";
 const DISCOVERY_TIME: SignedDuration = SignedDuration::from_secs(15);
 /// A resource that has replaced no pod for this time no longer counts. It is stuck, paused or deleted.
 const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(15);
+/// The wait for a backup ends this long before the window, so that the restart still begins inside it.
+const WINDOW_MARGIN: SignedDuration = SignedDuration::from_mins(5);
 
 /// Limits how many resources restart at once.
 #[derive(Debug)]
@@ -150,23 +154,25 @@ pub(super) async fn postpone<Call>(
     (parent, spec): (&Parent, &CommonSpec),
     plan: &mut Plan<Call>,
     all: &[&Members],
+    backups: Option<(&View<'_>, &Decision)>,
     by_user: bool,
     now: Timestamp,
 ) -> Result<bool, Failure> {
     let due = mark(plan, all, &ctx.settings);
-    let old = all.iter().map(|members| outdated(members).len()).sum();
     if due.is_empty() || by_user {
-        let is_up = |members: &&Members| {
-            (0..members.live_replicas().unwrap_or(0)).all(|it| members.pods.get(&it).is_some_and(is_ready))
-        };
-        ctx.turns.observe(&parent.uid, old, plan.reason != Reason::RollingOut && all.iter().all(is_up), now);
+        let restarting = if plan.reason == Reason::WaitingForBackup { &[] } else { all };
+        let old = restarting.iter().map(|members| outdated(members).len()).sum();
+        let is_back = plan.reason != Reason::RollingOut && all.iter().all(|members| is_up(members));
+        ctx.turns.observe(&parent.uid, old, is_back, now);
         return Ok(false);
     }
-    let why = match opens(spec, now) {
-        Some(start) => format!("spec.updates.window, which opens at {start}"),
-        None if ctx.turns.take(&parent.uid, now) => return Ok(false),
-        None => "other resources (updates.maxConcurrent of the chart)".to_owned(),
-    };
+
+    let (why, wait) = obstacle(ctx, (parent, spec), backups, now).await;
+    if let Some((view, _)) = backups {
+        wait.write(plan, view);
+    }
+    let Some(why) = why else { return Ok(false) };
+
     for live in due {
         let Some((planned, spec)) = plan.stateful_set(&live.name_any()).zip(live.spec.as_ref()) else {
             continue;
@@ -188,6 +194,35 @@ pub(super) async fn postpone<Call>(
         plan.message = format!("{WAITS} for {why}. To restart now, set the annotation {RESTART}.");
     }
     Ok(true)
+}
+
+/// What a restart for the new operator waits for. If nothing, the resource has taken its turn.
+async fn obstacle(
+    ctx: &Context,
+    (parent, spec): (&Parent, &CommonSpec),
+    backups: Option<(&View<'_>, &Decision)>,
+    now: Timestamp,
+) -> (Option<String>, BackupWait) {
+    if let Some(start) = opens(spec, now) {
+        return (Some(format!("spec.updates.window, which opens at {start}")), BackupWait::Unused);
+    }
+
+    let wait = match backups {
+        Some((view, decision)) if opens(spec, now + WINDOW_MARGIN).is_none() => {
+            let starting = decision.start.as_ref().map(|(_, start)| start.name.as_str());
+            BackupWait::next(ctx, view, starting, now).await
+        }
+        _ => BackupWait::Over,
+    };
+    match wait.cause() {
+        Some(backup) => (Some(backup), wait),
+        None if ctx.turns.take(&parent.uid, now) => (None, BackupWait::Over),
+        None => (Some("other resources (updates.maxConcurrent of the chart)".to_owned()), wait),
+    }
+}
+
+fn is_up(members: &Members) -> bool {
+    (0..members.live_replicas().unwrap_or(0)).all(|ordinal| members.pods.get(&ordinal).is_some_and(is_ready))
 }
 
 /// Annotates the plan's StatefulSets. Returns the live ones whose pods would restart only for the new operator.

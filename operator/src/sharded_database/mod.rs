@@ -18,6 +18,7 @@ pub mod survey;
 pub mod switchover;
 mod users;
 pub mod validate;
+mod volumes;
 
 use quartet_client::database::InstanceState;
 use quartet_client::moves::{shard_id, shard_name};
@@ -33,7 +34,7 @@ use crate::{
     failure::Failure,
     health::{Answer, PodHealth, Standing},
     kube::Context,
-    members::{Members, pods::is_ready},
+    members::{Members, expansion::DataVolumes, pods::is_ready},
     names,
     progress::Steps,
     raft::{self, Recorded},
@@ -125,6 +126,10 @@ impl Kind for ShardedDatabases {
         let serves = |ordinal: &u16| routers.members.pods.get(ordinal).is_some_and(is_ready);
         let taker = routers.reports.keys().copied().find(serves);
         Some((&routers.members, taker.filter(|_| seen.shards.iter().all(|shard| shard.primary().is_some()))))
+    }
+
+    fn volumes<'a>(valid: &Valid, seen: &'a Observed) -> Vec<DataVolumes<'a>> {
+        volumes::all(valid, seen)
     }
 
     fn progress(obj: &ShardedDatabase, seen: &Observed, steps: &mut Steps) {

@@ -287,8 +287,9 @@ fn children(
     plan: &mut Plan,
 ) {
     let (inputs, moving) = (view.inputs, seen.moves.record.r#move.as_ref());
-    let (mut settings, passwords) =
-        (settings::with_options(valid, moving, options), secrets::passwords(valid, seen, &inputs.secret));
+    let mut settings =
+        settings::with_options(valid, moving, options, super::volumes::room_for_move(valid, seen));
+    let passwords = secrets::passwords(valid, seen, &inputs.secret);
     settings.data.get_or_insert_default().insert(RECORD_FILE.to_owned(), record.to_owned());
     let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);
     plan.apply.extend([

@@ -8,10 +8,7 @@ use quartet_client::{
     sharding,
 };
 use quartet_console::fleet::ACTIVITY_USER;
-use quartet_crds::{
-    quantity,
-    sharded_database::{MoveStatus, ReplicationMode},
-};
+use quartet_crds::sharded_database::{MoveStatus, ReplicationMode};
 
 use super::{
     TOPOLOGY_PORT,
@@ -19,7 +16,7 @@ use super::{
     users::{self, owners},
     validate::{Valid, milliseconds},
 };
-use crate::{console::access::USER, names};
+use crate::{console::access::USER, members::expansion::bytes, names};
 
 /// The file for the instances' managers.
 pub const INSTANCES: &str = "settings.json";
@@ -37,22 +34,25 @@ struct RoutersFile {
 
 /// `valid`: for the shards that serve.
 pub fn config_map(valid: &Valid, next: Option<&MoveStatus>) -> ConfigMap {
-    with_options(valid, next, MoveOptions::default())
+    with_options(valid, next, MoveOptions::default(), bytes(valid.spec.storage.size.as_str()))
 }
 
-pub(super) fn with_options(valid: &Valid, next: Option<&MoveStatus>, options: MoveOptions) -> ConfigMap {
+pub(super) fn with_options(
+    valid: &Valid,
+    next: Option<&MoveStatus>,
+    options: MoveOptions,
+    room_bytes: Option<u64>,
+) -> ConfigMap {
     // Plain data can always be serialized.
     let instances = serde_json::to_string_pretty(&instances(valid)).unwrap_or_default();
     let mut routers = sharding::Settings { topology: topology(valid), ..valid.sharding.clone() };
     routers.users.extend(console(valid).into_iter().map(|user| user.name));
-    let bytes =
-        quantity::milli(valid.spec.storage.size.as_str()).and_then(|it| u64::try_from(it / 1000).ok());
     let generations = Generations {
         generation: valid.generation,
         version: Some(valid.spec.version.clone()),
         next: next.map(|it| super::moves::layout(&it.to)),
         canceled: next.is_some_and(|it| it.canceled),
-        volume_bytes: bytes.filter(|_| next.is_some() || options.preview.is_some()),
+        volume_bytes: room_bytes.filter(|_| next.is_some() || options.preview.is_some()),
     };
     let routers =
         serde_json::to_string_pretty(&RoutersFile { routers, generations, options }).unwrap_or_default();

@@ -25,7 +25,11 @@ use crate::{
     failure::Failure,
     health::PodHealth,
     kube::Context,
-    members::{Members, pods::is_ready},
+    members::{
+        Members,
+        expansion::{DataVolumes, FileSystem},
+        pods::is_ready,
+    },
     names,
     plan::Plan,
     progress::Steps,
@@ -101,6 +105,14 @@ impl Kind for StorageClusters {
         Some((&seen.cluster.members, seen.cluster.backup_taker()))
     }
 
+    fn volumes<'a>(valid: &Valid, seen: &'a Observed) -> Vec<DataVolumes<'a>> {
+        let desired = &valid.members;
+        vec![DataVolumes::new(desired.set.clone(), &desired.storage, &seen.cluster.members, |ordinal| {
+            let report = seen.cluster.report(ordinal)?;
+            Some(FileSystem { total_bytes: report.disk_total_bytes, free_bytes: report.disk_free_bytes })
+        })]
+    }
+
     fn progress(obj: &StorageCluster, seen: &Observed, steps: &mut Steps) {
         seen.cluster.add_progress(steps);
 
@@ -133,6 +145,10 @@ impl Kind for StorageClusters {
 
     fn is_disruptive(call: &Call) -> bool {
         matches!(call, Call::Raft(call) if raft::is_disruptive(call))
+    }
+
+    fn is_upkeep(call: &Call) -> bool {
+        !matches!(call, Call::Raft(_))
     }
 }
 

@@ -2,10 +2,11 @@
 
 use futures::future;
 
-use super::{Situation, prepare, spec_of};
+use super::{Situation, prepare, spec_of, volumes};
 use crate::{
     failure::Failure,
     kube::{Context, accepted, store, unchanged::is_unchanged},
+    members::expansion::VolumeAction,
     reconcile::{Kind, common},
 };
 
@@ -41,6 +42,7 @@ fn only_reports<K: Kind>(situation: &Situation<K>) -> bool {
         && faults.is_empty()
         && live.data["status"]["observedGeneration"].as_i64() == live.metadata.generation
         && !plan.has_steps()
+        && volumes::steps(situation).iter().all(|step| matches!(step.action, VolumeAction::Report(..)))
         && !unchanged.contains(&false)
         && backups.as_ref().is_none_or(|backups| backups.start.is_none())
 }

@@ -130,11 +130,15 @@ async fn adjust<K: Kind>(
     situation: &mut Situation<K>,
     in_effect: &CommonSpec,
 ) -> Result<(), Failure> {
-    let Situation { parent, obj, seen, kept, faults, plan, changes_pods, inputs, .. } = situation;
+    let Situation { parent, obj, seen, kept, faults, plan, backups: decision, changes_pods, inputs, .. } =
+        situation;
     let members = members_of::<K>(obj, seen);
     // An adopted template may be that of another spec.
     let by_user = *changes_pods || kept.is_empty();
-    if !Box::pin(updates::postpone(ctx, (parent, in_effect), plan, &members, by_user, inputs.now)).await? {
+    let view = in_effect.backup.as_ref().and_then(|_| backups::view::<K>(obj, seen));
+    let backups = view.as_ref().zip(decision.as_ref());
+    let postpone = updates::postpone(ctx, (parent, in_effect), plan, &members, backups, by_user, inputs.now);
+    if !Box::pin(postpone).await? {
         for members in &members {
             resize::complete(plan, parent, members, inputs.now);
         }
@@ -211,6 +215,8 @@ async fn whole_plan<K: Kind>(
         return Ok((plan, None));
     };
     Box::pin(copies::admit_account(ctx, &mut plan, &view)).await?;
+    Box::pin(updates::backup::hold::<K>(ctx, &mut plan, &view, &members_of::<K>(obj, seen), inputs.now))
+        .await;
     buckets.ask(ctx, &view, &plan).await;
     Box::pin(buckets.ask_support(ctx, &view, &members_of::<K>(obj, seen))).await;
     let decision = backup::complete(&mut plan, &view, buckets, inputs.now);

@@ -111,6 +111,28 @@ fn a_move_changes_no_pod_that_serves_and_creates_its_own_after_the_check() {
 }
 
 #[test]
+fn new_shards_get_the_largest_grown_size_and_further_growth_does_not_interrupt_the_move() {
+    let mut store = Store::moving();
+    store.obj.spec.storage.max_size = Some(quartet_crds::quantity::Bytes::new("1Ti"));
+    store.reports(1, Phase::Creating);
+
+    let [before, after] = ["5Gi", "6Gi"].map(|size| {
+        let claim = store.seen.shards[1].members.claims.get_mut(&0).unwrap();
+        claim.spec = serde_json::from_value(json!({"resources": {"requests": {"storage": size}}})).unwrap();
+        claim.status = serde_json::from_value(json!({"capacity": {"storage": size}})).unwrap();
+        let valid = ShardedDatabases::validate(&store.obj, &store.seen, &inputs(100)).unwrap();
+        let mut plan =
+            crate::reconcile::plan::<ShardedDatabases>(&store.obj, &valid, &store.seen, &inputs(100));
+
+        let new = json!(plan.stateful_set("store-g1-0").unwrap().spec);
+        assert_eq!(new["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"], size);
+        assert!(!json!(plan.stateful_set("store-shard-0").unwrap().metadata).to_string().contains(size));
+        plan.apply.into_iter().find(|child| child.name() == "store-settings").unwrap()
+    });
+    assert_eq!(before, after);
+}
+
+#[test]
 fn the_update_of_the_routers_waits_for_a_move_that_has_begun() {
     for (phase, restarts) in
         [(Phase::Blocked, 1), (Phase::Failed, 1), (Phase::Preparing, 0), (Phase::Copying, 0)]

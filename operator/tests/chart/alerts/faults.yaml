@@ -437,6 +437,37 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuartetGaleraLockWaits",severity="warning",namespace="shop",pod="demo-0"}', value: 1}
 
+  - name: a full volume has reached its limit
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'quartet_condition{kind="galeracluster",namespace="ops",resource_namespace="shop",resource="demo",condition="VolumesCannotGrow",status="True",reason="MaxSizeReached"}', values: '1x60'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="QuartetVolumesCannotGrow",severity="warning",namespace="shop"}', value: 1}
+
+  - name: an expansion fails for some minutes
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'quartet_condition{kind="galeracluster",namespace="ops",resource_namespace="shop",resource="demo",condition="VolumesCannotGrow",status="True",reason="ExpansionFailed"}', values: '1x3 stale'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
+
+  - name: an update waits for a backup
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'quartet_condition{kind="galeracluster",namespace="ops",resource_namespace="shop",resource="demo",condition="Ready",status="False",reason="WaitingForBackup"}', values: '1x60'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
+
   - name: a SyncCluster is full
     interval: 1m
     input_series:

@@ -1,0 +1,91 @@
+//! Expands the volumes that are full, and reports those that cannot grow.
+//!
+//! These writes are no children of the plan. There, a quota would refuse the spec, end Ready and stop restarts.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use kube::{Resource, runtime::events::EventType};
+use quartet_crds::conditions::{self, Observation, Reason, Type};
+use serde_json::{Value, json};
+
+use super::Situation;
+use crate::{
+    children::claim::of_size,
+    failure::Class,
+    kube::{Context, claims},
+    members::{
+        expansion::{EXPANDING, VolumeAction, VolumeStep},
+        volumes::requested,
+    },
+    plan::list,
+    reconcile::{Kind, common},
+};
+
+/// The pods, by the reason and the cause.
+type Obstacles = BTreeMap<(Reason, String), Vec<String>>;
+
+pub(super) fn steps<K: Kind>(situation: &Situation<K>) -> Vec<VolumeStep<'_>> {
+    let Situation { obj, seen, valid, stops_copy, inputs, .. } = situation;
+    let valid = valid.iter().filter(|_| !stops_copy && !common::<K>(obj).paused);
+    valid.flat_map(|valid| K::volumes(valid, seen)).flat_map(|volumes| volumes.steps(inputs.now)).collect()
+}
+
+/// Takes the steps. Adds the condition `VolumesCannotGrow` to a complete status, or removes it.
+pub(super) async fn expand<K: Kind>(ctx: &Context, situation: &Situation<K>, status: &mut Value) {
+    let obstacles = take_steps(ctx, situation).await;
+    let Ok(mut all) = serde_json::from_value::<Vec<Condition>>(status["conditions"].clone()) else { return };
+
+    if let Some(blocked) = observation(&obstacles) {
+        ctx.events
+            .warn(&situation.obj.object_ref(&()), "Expand", blocked.reason.as_str(), &blocked.message)
+            .await;
+        let generation = status["observedGeneration"].as_i64();
+        all = conditions::update(&all, &[blocked], generation, &Time(situation.inputs.now));
+    } else {
+        all.retain(|condition| condition.type_ != Type::VolumesCannotGrow.as_str());
+    }
+    status["conditions"] = json!(all);
+}
+
+async fn take_steps<K: Kind>(ctx: &Context, situation: &Situation<K>) -> Obstacles {
+    let mut obstacles = Obstacles::new();
+    for VolumeStep { pod, claim, action } in steps(situation) {
+        let patch = match &action {
+            VolumeAction::Expand { size, before } => json!({
+                "metadata": {"annotations": {EXPANDING: json!(before).to_string()}},
+                "spec": {"resources": of_size(size)},
+            }),
+            VolumeAction::Finish | VolumeAction::Forget => {
+                json!({"metadata": {"annotations": {EXPANDING: null}}})
+            }
+            VolumeAction::Report(reason, why) => {
+                obstacles.entry((*reason, why.clone())).or_default().push(pod);
+                continue;
+            }
+        };
+
+        if let Err(failure) = claims::patch(ctx, claim, patch).await {
+            if failure.class != Class::Conflict {
+                let why = format!("cannot {}", failure.chain());
+                obstacles.entry((Reason::ExpansionFailed, why)).or_default().push(pod);
+            }
+            continue;
+        }
+
+        ctx.metrics.count_action(K::LABEL, "apply");
+        if matches!(action, VolumeAction::Finish) {
+            let note = format!("The volume of {pod} has grown to {}.", requested(claim).unwrap_or_default());
+            let about = situation.obj.object_ref(&());
+            ctx.events.publish(&about, EventType::Normal, "Expand", "VolumeGrown", &note).await;
+        }
+    }
+    obstacles
+}
+
+fn observation(obstacles: &Obstacles) -> Option<Observation> {
+    let (reason, _) = obstacles.keys().next()?;
+    let sentences: Vec<String> =
+        obstacles.iter().map(|((_, why), pods)| format!("{}: {why}.", list(pods))).collect();
+    Some(Observation::new(Type::VolumesCannotGrow, true, *reason, sentences.join(" ")))
+}
