@@ -15,6 +15,7 @@
 
 pub mod moves;
 pub mod point;
+pub mod standby;
 pub mod store;
 pub mod superuser;
 

@@ -93,6 +93,29 @@ impl Point {
         }
     }
 
+    /// Whether `other` is in the same series, and on no shard before this point.
+    pub(crate) fn leads_to(&self, other: &Self) -> bool {
+        let mut marks = self.shards.iter().zip(&other.shards);
+        self.stanzas().eq(other.stanzas()) && marks.all(|(from, to)| from.position <= to.position)
+    }
+
+    /// The times of the later points of this series, in order.
+    pub(crate) async fn later_times(&self, cluster: &Folder) -> Result<Vec<Timestamp>, Error> {
+        let later = |(name, _): (String, u64)| futures::future::ok(time_of(&name).filter(|at| *at > self.at));
+        let mut times: Vec<_> = self.series(cluster).list().try_filter_map(later).try_collect().await?;
+        times.sort();
+        Ok(times)
+    }
+
+    /// None if it is missing or damaged.
+    pub(crate) async fn of_same_series(
+        &self,
+        cluster: &Folder,
+        at: Timestamp,
+    ) -> Result<Option<Self>, Error> {
+        Ok(read_optional::<Self>(&self.series(cluster), &key(at)).await?.filter(|point| point.at == at))
+    }
+
     fn series(&self, cluster: &Folder) -> Folder {
         let stanzas: Vec<_> = self.stanzas().map(Stanza::as_str).collect();
         let name = xxhash_rust::xxh3::xxh3_64(stanzas.join(" ").as_bytes());
@@ -145,9 +168,7 @@ impl Details {
         }
         let point = self.point(backup, before).await?;
         // A point of an idle database repeats the positions of an earlier one, which may be from before this backup.
-        let follows =
-            point.shards.iter().zip(&self.point.shards).all(|(it, own)| it.position >= own.position);
-        Ok(if follows { point } else { self.point.clone() })
+        Ok(if self.point.leads_to(&point) { point } else { self.point.clone() })
     }
 }
 

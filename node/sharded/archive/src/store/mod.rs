@@ -14,6 +14,7 @@
 mod manifest;
 mod segment_set;
 mod verify;
+mod wal_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ pub use manifest::Contents;
 use manifest::Ini;
 use quartet_backup::{Error, Folder};
 pub use verify::Checked;
+pub use wal_files::{ArchivedSegment, WalFiles};
 
 use crate::{REPOSITORY, Stanza};
 
