@@ -22,3 +22,6 @@ pub const DETOURS: &str = include_str!("detours.sql");
 pub const EXTENSIONS_CHANNEL: &str = "quartet_extensions";
 /// An expression for the server's time.
 pub const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
+
+/// The first of the two keys of all advisory locks that routers take. A manager ends users' sessions that hold one.
+pub const LOCK_KEY: u32 = 1_903_518_066;

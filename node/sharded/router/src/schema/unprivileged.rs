@@ -4,6 +4,7 @@
 //! logs in by itself. It has the superuser's password, and the rights of the one owner whose objects it works on.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_archive::superuser::LOCK_KEY;
 use sha2::{Digest, Sha256};
 
 use crate::shards::Shards;
@@ -15,8 +16,8 @@ pub(crate) const NAMES: &str = "'^quartet '";
 /// roles that it has, so those count as users: its code must not run with the rights of another owner.
 pub(crate) const NO_USERS: &str =
     "'^(?!(pg_read_all_stats|pg_signal_backend|quartet monitor)$)(pg_|quartet )'";
-/// The two keys of an advisory lock.
-const LOCK: &str = "1903518066, -1";
+/// The second key of an advisory lock.
+const LOCK: i32 = -1;
 /// Without temporary objects, which every user can create.
 const OWNERS: &str = "WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_') \
     SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND rolname !~ {NO_USERS} AND oid IN ( \
@@ -83,7 +84,9 @@ pub(crate) async fn connect_for(
 ) -> Result<ServerConnection, QueryError> {
     // The lock ends with this connection.
     let admin = &mut shards.admin(database, shard).await?.detach();
-    admin.query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK})")).await?;
+    admin
+        .query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK_KEY}, {LOCK})"))
+        .await?;
 
     // The owner's name may be too long to be a part of another.
     let digest = format!("{:x}", Sha256::digest(owner));

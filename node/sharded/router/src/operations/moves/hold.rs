@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quartet_archive::superuser::LOCK_KEY;
 use quartet_client::moves::Phase;
 use quartet_pgwire::SqlState;
 use quartet_topology::Seen;
@@ -17,8 +18,6 @@ use super::run::{Run, Stop, is_true};
 use super::waiting::open_transactions;
 use crate::shards::connection::{QueryError, ServerConnection};
 
-/// The first key of the lock. The second is the number of the hold.
-const LOCK: u32 = 0x7175_6172;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// If the driver fails during a hold, sessions wait this much longer for the next one to end it.
 const TAKEOVER: Duration = Duration::from_secs(10);
@@ -26,7 +25,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first hold gives open transactions this long to end. The time doubles whenever it is too short.
 const DRAIN_FIRST: Duration = Duration::from_millis(400);
 
-/// A connection that has the shared lock of one hold.
+/// A connection that has the shared lock of one hold. The number of the hold is its second key.
 struct HoldLock {
     hold: u32,
     connection: ServerConnection,
@@ -85,8 +84,8 @@ impl Mover {
                 None => HoldLock { hold: 0, connection: shards.admin("postgres", 0).await?.detach() },
             };
             let sql = format!(
-                "SELECT pg_try_advisory_lock_shared({LOCK}, {next}); \
-                 SELECT pg_advisory_unlock_shared({LOCK}, {had}) WHERE {had} > 0"
+                "SELECT pg_try_advisory_lock_shared({LOCK_KEY}, {next}); \
+                 SELECT pg_advisory_unlock_shared({LOCK_KEY}, {had}) WHERE {had} > 0"
             );
             if had != next {
                 connection.query(&sql).await?;
@@ -112,7 +111,7 @@ impl Run<'_> {
             let since = *first_attempt.get_or_insert_with(Instant::now);
 
             let last_hold_is_free =
-                format!("SELECT pg_try_advisory_xact_lock({LOCK}, {})", self.mover.moves().holds);
+                format!("SELECT pg_try_advisory_xact_lock({LOCK_KEY}, {})", self.mover.moves().holds);
             let mut sessions = open_transactions(&mut servers, limit, "true").await?;
             let mut rest = INTERVAL;
             if sessions.is_none() && is_true(&mut servers[0], &last_hold_is_free).await? {
@@ -147,7 +146,7 @@ impl Run<'_> {
         let hold = self.publish(|step| step.held = true).await?.holds;
         let began = Instant::now();
         let sql = format!(
-            "SET LOCAL lock_timeout = {}; SELECT pg_advisory_xact_lock({LOCK}, {hold})",
+            "SET LOCAL lock_timeout = {}; SELECT pg_advisory_xact_lock({LOCK_KEY}, {hold})",
             limit.as_millis()
         );
 

@@ -5,6 +5,7 @@
 //! timeline) and its first position. The records are settings of a role on shard 0, which replicas, backups and moves copy.
 
 use postgres_protocol::escape::escape_literal;
+use quartet_archive::superuser::LOCK_KEY;
 use quartet_client::database::Lsn;
 use quartet_pgwire::{SqlError, SqlState};
 
@@ -14,8 +15,8 @@ use crate::shards::connection::QueryError;
 use crate::shards::topology::Target;
 
 const ROLE: &str = "\"replication:slots\"";
-/// The two keys of an advisory lock.
-const LOCK: &str = "1903518066, -59";
+/// The second key of an advisory lock.
+const LOCK: i32 = -59;
 /// The other slots of an instance are for replicas and moves.
 const SLOTS_MAX: usize = 32;
 /// The record of a slot that is refused on every history.
@@ -46,7 +47,9 @@ pub(super) async fn admit(
     let mut records = shards.admin("postgres", 0).await?;
     let subject = escape_literal(&format!("{} {database} {name}", primary.shard));
     let key = records
-        .value(&format!("BEGIN; SELECT 'slot.n' || md5({subject}), pg_advisory_xact_lock({LOCK})"))
+        .value(&format!(
+            "BEGIN; SELECT 'slot.n' || md5({subject}), pg_advisory_xact_lock({LOCK_KEY}, {LOCK})"
+        ))
         .await?;
     let read = format!(
         "SELECT split_part(item, '=', 2) FROM pg_db_role_setting, unnest(setconfig) AS item \

@@ -50,6 +50,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quartet_archive::superuser::LOCK_KEY;
 use quartet_client::import::{Difference, Phase, Progress, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -60,7 +61,7 @@ use super::run::{Stop, is_true, rows, shortened};
 use crate::shards::connection::{QueryError, ServerConnection};
 
 const APPLICATION: &str = "quartet-import";
-const LOCK: &str = "SELECT pg_try_advisory_lock(1903518066, -3)";
+const LOCK: i32 = -3;
 const RECORD: &str = "SELECT datname, substr(setting, 16) FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase, \
     unnest(setconfig) AS setting WHERE setrole = 0 AND setting ^@ 'quartet.import='";
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -196,7 +197,7 @@ impl Mover {
         };
 
         let mut admin = shared.shards.admin(&database, 0).await?;
-        if !is_true(&mut admin, LOCK).await? {
+        if !is_true(&mut admin, &format!("SELECT pg_try_advisory_lock({LOCK_KEY}, {LOCK})")).await? {
             self.import.send_replace(None);
             self.import_differences.send_replace(None);
             return Ok(false);

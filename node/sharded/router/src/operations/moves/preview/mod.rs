@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quartet_archive::superuser::LOCK_KEY;
 use quartet_client::moves::Layout;
 use quartet_client::preview::{ENTRIES_MAX, Preview, Report};
 use tokio::sync::watch;
@@ -20,7 +21,7 @@ use crate::control::samples::Sample;
 use crate::shards::connection::{QueryError, ServerConnection};
 
 /// The router that has this advisory lock checks the databases.
-const LOCK: &str = "SELECT pg_try_advisory_lock(1903518066, -2)";
+const LOCK: i32 = -2;
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Each new report changes the status of the resource.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -104,7 +105,8 @@ impl Mover {
             Some(server) => server,
             None => self.router.shards().admin("postgres", 0).await?.detach(),
         };
-        let has_lock = is_true(&mut server, LOCK).await?;
+        let has_lock =
+            is_true(&mut server, &format!("SELECT pg_try_advisory_lock({LOCK_KEY}, {LOCK})")).await?;
         *lock = Some(server);
         Ok(has_lock)
     }
