@@ -33,7 +33,7 @@ pub use build::creation::Creation;
 pub use build::evaluation::Evaluation;
 pub use build::fetch::schedule::Schedule;
 pub use build::fetch::target::Target;
-pub use build::fetch::{Fetch, FetchOptions, Site, inline};
+pub use build::fetch::{Fetch, FetchOptions, FetchOutcome, Site, inline};
 pub use build::insert::Insert;
 pub use build::merge::Merge;
 pub use build::transfer::{Carrier, Column, MOVED_SQL, Stored, WEIGHT_BYTES};

@@ -1,4 +1,4 @@
--- The version of a database's definitions, which routers compare with that of their plans. See `session/execute/replan.rs`.
+-- The version of a database's definitions, which routers compare with that of their plans. See `session/execute/request/attempt/`.
 --
 -- It is the body of a function, not a row of a table: PostgreSQL then shows it with the definitions themselves, whatever
 -- snapshot a transaction has, and makes the plans that use it again when it changes.

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::commit::gate::Gate;
 use crate::control::interrupts::Interrupts;
 use crate::shards::Shards;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 
 /// The largest total size of the notifications that wait for one session.
 const INBOX_BYTES: usize = 16 << 20;
@@ -145,11 +145,7 @@ impl Relay<'_> {
         }
     }
 
-    async fn serve(
-        &mut self,
-        direct: Option<u16>,
-        requests: &mut mpsc::Receiver<Request>,
-    ) -> Result<(), QueryError> {
+    async fn serve(&mut self, direct: Option<u16>, requests: &mut mpsc::Receiver<Request>) -> Result<()> {
         let count = self.shards.count();
         for shard in direct.map_or(0..count, |shard| shard..shard + 1) {
             self.admins.push(self.shards.admin(self.database, shard).await?.detach());
@@ -176,7 +172,7 @@ impl Relay<'_> {
         }
     }
 
-    async fn on_each(&mut self, sql: &str) -> Result<(), QueryError> {
+    async fn on_each(&mut self, sql: &str) -> Result<()> {
         for admin in &mut self.admins {
             admin.begin_query(sql).await?;
             while let Some(frame) = admin.next_message().await? {
@@ -186,7 +182,7 @@ impl Relay<'_> {
         Ok(())
     }
 
-    async fn prune(&mut self) -> Result<(), QueryError> {
+    async fn prune(&mut self) -> Result<()> {
         self.channels.values_mut().for_each(|listeners| listeners.retain(|it| it.strong_count() > 0));
         let unused: Vec<_> = self.channels.extract_if(|_, listeners| listeners.is_empty()).collect();
         for (channel, _) in unused {
@@ -195,7 +191,7 @@ impl Relay<'_> {
         Ok(())
     }
 
-    async fn deliver(&mut self) -> Result<(), QueryError> {
+    async fn deliver(&mut self) -> Result<()> {
         for admin in &mut self.admins {
             while self.received.len() < BATCH_MAX
                 && let Some(frame) = admin.next_message().now_or_never()

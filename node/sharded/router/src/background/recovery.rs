@@ -7,7 +7,7 @@ use crate::commit::prepared::{PreparedTransaction, finish};
 use crate::commit::{await_replica, confirmed};
 use crate::schema::catalogs::Catalogs;
 use crate::shards::Shards;
-use crate::shards::connection::{QueryError, outcome_unknown};
+use crate::shards::connection::{Result, outcome_unknown};
 use crate::shards::metrics::Metrics;
 
 /// A transaction that is still prepared at the next look is recovered.
@@ -40,7 +40,7 @@ pub(crate) async fn watch(shards: &Shards, catalogs: &Catalogs, metrics: &Metric
 }
 
 /// The prepared transactions of a shard, with their databases.
-async fn open(shards: &Shards, shard: u16) -> Result<BTreeSet<(String, PreparedTransaction)>, QueryError> {
+async fn open(shards: &Shards, shard: u16) -> Result<BTreeSet<(String, PreparedTransaction)>> {
     let mut primary = shards.admin("postgres", shard).await?;
     let rows = primary.query("SELECT database, gid FROM pg_prepared_xacts").await;
     // The list of a replaced primary may lack transactions whose decisions are still needed.
@@ -58,7 +58,7 @@ async fn recover(
     database: &str,
     shard: u16,
     prepared: PreparedTransaction,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     // The insert waits for a deciding transaction that is still open. The update makes this commit wait for a replica,
     // which then has the decision, too.
     let sql = format!(
@@ -94,7 +94,7 @@ pub(crate) async fn clean_up(shards: &Shards, catalogs: &Catalogs) {
 }
 
 /// Only while all shards respond, so that no prepared transaction is overlooked.
-async fn delete_decisions(shards: &Shards, catalogs: &Catalogs) -> Result<(), QueryError> {
+async fn delete_decisions(shards: &Shards, catalogs: &Catalogs) -> Result<()> {
     let (count, mut needed) = (shards.count(), Vec::new());
     for shard in 1..count {
         needed.extend(open(shards, shard).await?.iter().map(|(_, prepared)| prepared.id.to_string()));

@@ -13,7 +13,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::BY_ROUTER;
 use crate::control::interrupts::Interrupts;
-use crate::shards::connection::{QueryError, ServerConnection, on_each, transaction_lost};
+use crate::shards::connection::{Result, ServerConnection, on_each, transaction_lost};
 use crate::shards::topology::{Role, Target};
 use crate::shards::{Admin, Shards};
 
@@ -51,7 +51,7 @@ impl<'a> Gate<'a> {
         database: &str,
         targets: &[Target],
         interrupts: &Interrupts,
-    ) -> Result<Self, QueryError> {
+    ) -> Result<Self> {
         let mut gate = Self::connect(shards, database, targets, interrupts).await?;
         gate.try_to_close().await?;
         gate.close_rest().await?;
@@ -64,7 +64,7 @@ impl<'a> Gate<'a> {
         database: &str,
         targets: &[Target],
         interrupts: &Interrupts,
-    ) -> Result<Self, QueryError> {
+    ) -> Result<Self> {
         let targets: Vec<&Target> = targets.iter().filter(|target| target.role == Role::Primary).collect();
         if targets.len() < 2 {
             return Ok(Self::default());
@@ -84,13 +84,13 @@ impl<'a> Gate<'a> {
     }
 
     /// The second step. It waits for no commit.
-    pub(crate) async fn try_to_close(&mut self) -> Result<(), QueryError> {
+    pub(crate) async fn try_to_close(&mut self) -> Result<()> {
         self.held = Party::Reader.try_after(0, &mut self.instances()).await?;
         Ok(())
     }
 
     /// The last step.
-    pub(crate) async fn close_rest(&mut self) -> Result<(), QueryError> {
+    pub(crate) async fn close_rest(&mut self) -> Result<()> {
         let held = self.held;
         Party::Reader.take_after(held, &mut self.instances()).await
     }
@@ -100,7 +100,7 @@ impl<'a> Gate<'a> {
     }
 
     /// Fails if the gate has not been closed all the time.
-    pub(crate) async fn open(mut self) -> Result<(), QueryError> {
+    pub(crate) async fn open(mut self) -> Result<()> {
         on_each(&mut self.instances(), "ROLLBACK").await
     }
 
@@ -110,10 +110,7 @@ impl<'a> Gate<'a> {
 }
 
 /// Lets a commit hold the gate in its transactions. The first instance runs `first_step` as soon as it has its gate.
-pub(super) async fn enter(
-    instances: &mut [&mut ServerConnection],
-    first_step: &str,
-) -> Result<(), QueryError> {
+pub(super) async fn enter(instances: &mut [&mut ServerConnection], first_step: &str) -> Result<()> {
     // The gate's own limit for idle time counts from here on.
     for instance in instances.iter_mut() {
         instance.keep_open = false;
@@ -132,11 +129,7 @@ enum Party<'a> {
 
 impl<'a> Party<'a> {
     /// Tries the gates after the first `held` ones. Returns how many it then holds.
-    async fn try_after(
-        self,
-        held: usize,
-        instances: &mut [&mut ServerConnection],
-    ) -> Result<usize, QueryError> {
+    async fn try_after(self, held: usize, instances: &mut [&mut ServerConnection]) -> Result<usize> {
         let rest = &mut instances[held..];
         // Nothing follows the last gate, so it is simply waited for.
         if rest.len() < 2 {
@@ -171,11 +164,7 @@ impl<'a> Party<'a> {
     }
 
     /// Returns when it holds all gates.
-    async fn take_after(
-        self,
-        mut held: usize,
-        instances: &mut [&mut ServerConnection],
-    ) -> Result<(), QueryError> {
+    async fn take_after(self, mut held: usize, instances: &mut [&mut ServerConnection]) -> Result<()> {
         while let Some(instance) = instances.get_mut(held) {
             let sql = format!("{}; {}; {}", self.timeouts(), self.lock(), self.next_step(held));
             match instance.query(&sql).await {
@@ -216,7 +205,7 @@ impl<'a> Party<'a> {
     }
 }
 
-async fn is_taken(instance: &mut ServerConnection, sql: String) -> Result<bool, QueryError> {
+async fn is_taken(instance: &mut ServerConnection, sql: String) -> Result<bool> {
     instance.begin_query(&sql).await?;
 
     let mut is_taken = false;

@@ -17,7 +17,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use quartet_pgwire::{Backend, SqlState};
 
-use crate::shards::connection::{QueryError, ServerConnection, outcome_unknown, transaction_lost};
+use crate::shards::connection::{QueryError, Result, ServerConnection, outcome_unknown, transaction_lost};
 use crate::shards::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
 use prepared::PreparedTransaction;
@@ -54,7 +54,7 @@ impl Committer<'_> {
         self,
         instances: &mut [&mut ServerConnection],
         serializable: bool,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         let mut written = match instances.len() {
             0 | 1 => vec![true],
             _ => {
@@ -101,7 +101,7 @@ impl Committer<'_> {
         Ok(())
     }
 
-    async fn in_two_phases(self, writers: &mut [&mut ServerConnection]) -> Result<(), QueryError> {
+    async fn in_two_phases(self, writers: &mut [&mut ServerConnection]) -> Result<()> {
         self.shards.commits.inc();
         let _open = Counted::new(&self.shards.open_commits);
         let prepared = PreparedTransaction { decider: writers[0].target.shard, id: uuid::Uuid::now_v7() };
@@ -142,11 +142,7 @@ impl Committer<'_> {
     }
 
     /// The client is told of success only when every shard shows the transaction.
-    async fn finish(
-        self,
-        instance: &mut ServerConnection,
-        prepared: PreparedTransaction,
-    ) -> Result<(), QueryError> {
+    async fn finish(self, instance: &mut ServerConnection, prepared: PreparedTransaction) -> Result<()> {
         let (shard, deadline) =
             (instance.target.shard, Instant::now() + self.shards.topology.primary_timeout);
         let mut finished = prepared::finish(instance, prepared, true).await;
@@ -169,7 +165,7 @@ impl Committer<'_> {
 }
 
 /// Commits a transaction that has only drawn values of sequences, as safely as a decision. Others may then commit them.
-pub(crate) async fn commit_draws(instance: &mut ServerConnection) -> Result<(), QueryError> {
+pub(crate) async fn commit_draws(instance: &mut ServerConnection) -> Result<()> {
     instance.queue(&gate::PASS.join("; "))?;
     let committed = match commit_decision(instance).await {
         Ok(false) => await_replica(instance).await,
@@ -186,10 +182,7 @@ pub(crate) fn steps_of_safe_commit(instance: &ServerConnection) -> Vec<&'static 
 }
 
 /// Like [`confirmed`]. But no row has the values yet, so the outcome for the client is known.
-pub(crate) async fn confirmed_draws<T>(
-    instance: &ServerConnection,
-    result: Result<T, QueryError>,
-) -> Result<T, QueryError> {
+pub(crate) async fn confirmed_draws<T>(instance: &ServerConnection, result: Result<T>) -> Result<T> {
     match confirmed(instance, result).await {
         Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
             instance.interrupts.check()?;
@@ -200,25 +193,25 @@ pub(crate) async fn confirmed_draws<T>(
 }
 
 /// Returns whether it has already waited for a replica.
-async fn commit_decision(decider: &mut ServerConnection) -> Result<bool, QueryError> {
+async fn commit_decision(decider: &mut ServerConnection) -> Result<bool> {
     check_alive(decider).await?;
     let sql = with_replica(decider, format!("{DURABLE_AFTER_TRIGGERS}; COMMIT"));
     decide(decider, &sql).await
 }
 
 /// Also runs the deferred triggers, which must not wait for locks while the gate is held.
-async fn has_written(instance: &mut ServerConnection) -> Result<bool, QueryError> {
+async fn has_written(instance: &mut ServerConnection) -> Result<bool> {
     Ok(instance.has_written || instance.value(HAS_WRITTEN).await? == "t")
 }
 
-async fn check_alive(instance: &mut ServerConnection) -> Result<(), QueryError> {
+async fn check_alive(instance: &mut ServerConnection) -> Result<()> {
     if !instance.is_open() || !instance.is_still_primary().await {
         return Err(transaction_lost(&format!("shard {} has lost its primary", instance.target.shard)).into());
     }
     Ok(instance.interrupts.check()?)
 }
 
-async fn prepare(instance: &mut ServerConnection, prepared: PreparedTransaction) -> Result<(), QueryError> {
+async fn prepare(instance: &mut ServerConnection, prepared: PreparedTransaction) -> Result<()> {
     let sql = with_replica(instance, format!("{DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"));
     match instance.query(&sql).await {
         // Nothing is decided yet, so the outcome is known.
@@ -233,7 +226,7 @@ async fn prepare(instance: &mut ServerConnection, prepared: PreparedTransaction)
 
 /// Commits one shard's transaction. Every error but an unknown outcome means that it was rolled back.
 /// Returns whether `sql` has waited for a replica after its COMMIT.
-async fn decide(instance: &mut ServerConnection, sql: &str) -> Result<bool, QueryError> {
+async fn decide(instance: &mut ServerConnection, sql: &str) -> Result<bool> {
     let mut is_committed = false;
     let response = async {
         instance.begin_query(sql).await?;
@@ -257,10 +250,7 @@ async fn decide(instance: &mut ServerConnection, sql: &str) -> Result<bool, Quer
 }
 
 /// The result of a request that commits. It counts only if the instance was the primary all the time.
-pub(crate) async fn confirmed<T>(
-    instance: &ServerConnection,
-    result: Result<T, QueryError>,
-) -> Result<T, QueryError> {
+pub(crate) async fn confirmed<T>(instance: &ServerConnection, result: Result<T>) -> Result<T> {
     match result {
         Ok(_) if !instance.is_still_primary().await => {
             Err(outcome_unknown(instance.target.shard, "it has lost its primary").into())
@@ -277,7 +267,7 @@ pub(crate) fn is_sync(instance: &ServerConnection) -> bool {
 }
 
 /// With `mode: async`, a promoted replica has only what it has received. So a step is passed on before the next begins.
-pub(crate) async fn await_replica(instance: &mut ServerConnection) -> Result<(), QueryError> {
+pub(crate) async fn await_replica(instance: &mut ServerConnection) -> Result<()> {
     if has_async_replica(instance) {
         instance.query(AWAIT_REPLICA).await?;
     }

@@ -6,7 +6,7 @@ use quartet_pgwire::SqlState;
 use uuid::Uuid;
 
 use super::confirmed;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 
 /// The name of a prepared transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub(crate) async fn finish(
     instance: &mut ServerConnection,
     prepared: PreparedTransaction,
     commit: bool,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     let finished = match instance.query(&prepared.finish(commit)).await {
         // Another router has finished it.
         Err(error) if error.code() == SqlState::UNDEFINED_OBJECT => Ok(()),

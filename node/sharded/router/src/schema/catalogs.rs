@@ -1,7 +1,7 @@
 //! Keeps the catalog of each database, and keeps the shards' guards in line with the spec.
 //!
 //! A transaction that changes definitions gives the catalog a new version on all shards, and statements compare it with
-//! that of their plan: see `session/execute/replan.rs`. Its router also tells the others, which spares them that detour.
+//! that of their plan: see `session/execute/request/attempt/mod.rs`. Its router also tells the others, which spares them that detour.
 //! A check every few seconds finds changes that have not come through a router.
 
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::commit::{BY_ROUTER, Committer};
 use crate::schema::guard::{self, Bookmarked, Effort};
-use crate::shards::connection::{QueryError, ServerConnection, on_each};
+use crate::shards::connection::{Result, ServerConnection, on_each};
 use crate::shards::router_messages::Message;
 use crate::shards::{RETRY_INTERVAL, Shards};
 
@@ -111,16 +111,12 @@ impl Catalogs {
         tokio::join!(self.announce_change(database), Box::pin(guard::close_detours(&self.shards, database)));
     }
 
-    pub(crate) async fn get(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+    pub(crate) async fn get(&self, database: &str) -> Result<Arc<Catalog>> {
         self.at_least(database, None).await
     }
 
     /// The catalog with this version or a later one, as far as shard 0 has it.
-    pub(crate) async fn at_least(
-        &self,
-        database: &str,
-        version: Option<u64>,
-    ) -> Result<Arc<Catalog>, QueryError> {
+    pub(crate) async fn at_least(&self, database: &str, version: Option<u64>) -> Result<Arc<Catalog>> {
         let known =
             || self.cached(database).filter(|it| version.is_none() || it.snapshot.version() >= version);
         if let Some(catalog) = known() {
@@ -136,7 +132,7 @@ impl Catalogs {
     }
 
     /// The catalog with all DDL that has been confirmed through any router. It does not wait for a primary.
-    pub(crate) async fn current(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+    pub(crate) async fn current(&self, database: &str) -> Result<Arc<Catalog>> {
         let known = self.get(database).await?;
         if known.snapshot.version().is_none() || self.shards.topology.primary(0).is_none() {
             return Ok(known);
@@ -145,13 +141,13 @@ impl Catalogs {
         self.at_least(database, version).await
     }
 
-    async fn version(&self, database: &str, shard: u16) -> Result<Option<u64>, QueryError> {
+    async fn version(&self, database: &str, shard: u16) -> Result<Option<u64>> {
         let mut admin = self.shards.admin(database, shard).await?;
         Ok(admin.value("SELECT quartet.catalog_version()").await?.parse().ok())
     }
 
     /// Gives the catalog a new version in a transaction of its own.
-    async fn renew(&self, database: &str) -> Result<(), QueryError> {
+    async fn renew(&self, database: &str) -> Result<()> {
         let mut admins = Vec::new();
         for shard in 0..self.shards.count() {
             admins.push(self.shards.admin(database, shard).await?);
@@ -164,7 +160,7 @@ impl Catalogs {
     }
 
     /// After a failover that has lost a commit, the shards may have different versions.
-    async fn equalize_versions(&self, database: &str) -> Result<(), QueryError> {
+    async fn equalize_versions(&self, database: &str) -> Result<()> {
         let first = self.version(database, 0).await?;
         for shard in 1..self.shards.count() {
             if self.version(database, shard).await? != first {
@@ -177,11 +173,11 @@ impl Catalogs {
     }
 
     /// Reads the catalog again. Sets up a database that no router has used yet.
-    pub(crate) async fn reload(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+    pub(crate) async fn reload(&self, database: &str) -> Result<Arc<Catalog>> {
         self.read(database, Extent::RecordedChanges).await
     }
 
-    async fn read(&self, database: &str, extent: Extent) -> Result<Arc<Catalog>, QueryError> {
+    async fn read(&self, database: &str, extent: Extent) -> Result<Arc<Catalog>> {
         let (changes, settings) = (self.known().changes, self.shards.settings.borrow().clone());
         let snapshot = match self.snapshot(database, 0, extent).await {
             Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
@@ -217,12 +213,7 @@ impl Catalogs {
         Ok(catalog)
     }
 
-    pub(crate) async fn oids(
-        &self,
-        database: &str,
-        catalog: &Catalog,
-        shard: u16,
-    ) -> Result<Arc<Oids>, QueryError> {
+    pub(crate) async fn oids(&self, database: &str, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>> {
         let Some(place) = catalog.oids.get(usize::from(shard)) else { return Ok(Arc::default()) };
         if let Some(oids) = place.get() {
             return Ok(oids.clone());
@@ -238,12 +229,7 @@ impl Catalogs {
     }
 
     /// Shard 0 commits first, so another shard may lack the catalog's newest objects for a moment.
-    async fn snapshot_beside(
-        &self,
-        catalog: &Catalog,
-        database: &str,
-        shard: u16,
-    ) -> Result<Arc<Snapshot>, QueryError> {
+    async fn snapshot_beside(&self, catalog: &Catalog, database: &str, shard: u16) -> Result<Arc<Snapshot>> {
         for _ in 0..COMMIT_WAITS {
             let snapshot = self.snapshot(database, shard, Extent::RecordedChanges).await?;
             if snapshot.version() >= catalog.snapshot.version()
@@ -256,17 +242,12 @@ impl Catalogs {
         self.snapshot(database, shard, Extent::RecordedChanges).await
     }
 
-    async fn snapshot(
-        &self,
-        database: &str,
-        shard: u16,
-        extent: Extent,
-    ) -> Result<Arc<Snapshot>, QueryError> {
+    async fn snapshot(&self, database: &str, shard: u16, extent: Extent) -> Result<Arc<Snapshot>> {
         Ok(self.read_shard(database, shard, extent).await?.snapshot.clone())
     }
 
     /// A recent snapshot of each shard, to which a transaction adds its own changes. It waits for no lock of DDL.
-    pub(crate) async fn bookmarked(&self, database: &str) -> Result<Vec<Arc<Bookmarked>>, QueryError> {
+    pub(crate) async fn bookmarked(&self, database: &str) -> Result<Vec<Arc<Bookmarked>>> {
         let catalog = self.cached(database);
         let mut all = Vec::new();
         for shard in 0..self.shards.count() {
@@ -281,12 +262,7 @@ impl Catalogs {
         Ok(all)
     }
 
-    async fn read_shard(
-        &self,
-        database: &str,
-        shard: u16,
-        extent: Extent,
-    ) -> Result<Arc<Bookmarked>, QueryError> {
+    async fn read_shard(&self, database: &str, shard: u16, extent: Extent) -> Result<Arc<Bookmarked>> {
         let mut admin = self.shards.reader(database, shard).await?;
         let key = (database.to_owned(), shard);
         let earlier = self.known().snapshots.get(&key).filter(|_| extent == Extent::RecordedChanges).cloned();
@@ -296,12 +272,7 @@ impl Catalogs {
         Ok(current)
     }
 
-    pub(crate) async fn align(
-        &self,
-        database: &str,
-        settings: &Settings,
-        effort: Effort,
-    ) -> Result<(), QueryError> {
+    pub(crate) async fn align(&self, database: &str, settings: &Settings, effort: Effort) -> Result<()> {
         let mut changed = false;
         let aligned = guard::align(&self.shards, database, settings, effort, &mut changed).await;
         if !changed {
@@ -317,7 +288,7 @@ impl Catalogs {
 /// The last step before the commit of a transaction that has changed definitions. `instances` are those of all shards.
 ///
 /// Such commits take turns from here on. They wait for nothing else but the gate, so this causes no deadlock.
-pub(crate) async fn renew_version(instances: &mut [&mut ServerConnection]) -> Result<(), QueryError> {
+pub(crate) async fn renew_version(instances: &mut [&mut ServerConnection]) -> Result<()> {
     for instance in instances.iter_mut() {
         instance.keep_open = false;
     }
@@ -385,7 +356,7 @@ async fn check(
     database: &str,
     settings: &Settings,
     aligned: Option<Aligned>,
-) -> Result<Option<Aligned>, QueryError> {
+) -> Result<Option<Aligned>> {
     let terms = catalogs.shards.terms();
     let aligned = aligned.filter(|aligned| aligned.terms == terms);
     let writes = catalogs.shards.admin(database, 0).await?.value(CATALOG_WRITES).await?;

@@ -8,7 +8,7 @@ use quartet_archive::superuser::LOCK_KEY;
 use sha2::{Digest, Sha256};
 
 use crate::shards::Shards;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 
 /// Matches the names of unprivileged roles. The spec allows no space in the name of a user.
 pub(crate) const NAMES: &str = "'^quartet '";
@@ -29,12 +29,12 @@ const OWNERS: &str = "WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspnam
     ORDER BY oid <> (SELECT datdba FROM pg_database WHERE datname = current_database())";
 
 /// Quoted names of roles, for the connection's database. Its own owner is first.
-pub(crate) async fn owners(admin: &mut ServerConnection) -> Result<Vec<String>, QueryError> {
+pub(crate) async fn owners(admin: &mut ServerConnection) -> Result<Vec<String>> {
     Ok(admin.query(&OWNERS.replace("{NO_USERS}", NO_USERS)).await?.concat())
 }
 
 /// The quoted name of a table's owner. `None` for a superuser, and if the table no longer exists.
-pub(crate) async fn owner(admin: &mut ServerConnection, table: u32) -> Result<Option<String>, QueryError> {
+pub(crate) async fn owner(admin: &mut ServerConnection, table: u32) -> Result<Option<String>> {
     let sql = format!(
         "SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND oid = ( \
          SELECT CASE WHEN pg_get_userbyid(relowner) ~ {NO_USERS} THEN datdba ELSE relowner END \
@@ -49,7 +49,7 @@ pub(crate) async fn create_role(
     job: &str,
     attributes: &str,
     member_of: &[String],
-) -> Result<String, QueryError> {
+) -> Result<String> {
     let name = format!("quartet {job} {}", admin.value("SELECT left(md5(current_database()), 12)").await?);
     let role = escape_identifier(&name);
     let renew = escape_literal(&format!(
@@ -81,7 +81,7 @@ pub(crate) async fn connect_for(
     owner: &str,
     database: &str,
     shard: u16,
-) -> Result<ServerConnection, QueryError> {
+) -> Result<ServerConnection> {
     // The lock ends with this connection.
     let admin = &mut shards.admin(database, shard).await?.detach();
     admin

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
 
 use super::filter::Filter;
-use crate::shards::connection::{QueryError, write_flushed};
+use crate::shards::connection::{QueryError, Result, write_flushed};
 use crate::wire::frames::Frames;
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
@@ -21,9 +21,9 @@ const KEPT_BYTES: usize = 8 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Locked while the session waits for a message. At other times, a check can see whether the client has gone.
-pub(super) type ClientFrames = Mutex<Frames<ReadHalf, Frontend>>;
+pub(crate) type ClientFrames = Mutex<Frames<ReadHalf, Frontend>>;
 
-pub(super) struct Client {
+pub(crate) struct Client {
     pub(super) frames: Arc<ClientFrames>,
     /// Messages that were read ahead.
     pub(super) pending: VecDeque<Frame<Frontend>>,
@@ -33,7 +33,7 @@ pub(super) struct Client {
     pub(super) out: BytesMut,
     /// Number of flushes. Output that was flushed cannot be withdrawn.
     flushed: u64,
-    /// The result is returned in parts, so nothing may be flushed before it is complete.
+    /// Nothing may be flushed before the result is complete.
     pub(super) holds_output: bool,
     /// The types of the running statement's columns, if the client has them from another response than its rows.
     pub(super) column_types: Option<Arc<[u32]>>,
@@ -75,7 +75,7 @@ impl Client {
     }
 
     /// The next message, where the connection must not end.
-    pub(super) async fn next(&mut self) -> Result<Frame<Frontend>, QueryError> {
+    pub(super) async fn next(&mut self) -> Result<Frame<Frontend>> {
         if let Some(frame) = self.pending.pop_front() {
             return Ok(frame);
         }
@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), QueryError> {
+    pub(super) async fn flush(&mut self) -> Result<()> {
         if let Some((filter, start)) = &mut self.filter {
             filter.apply(&mut self.out, std::mem::take(start));
         }
@@ -106,6 +106,10 @@ impl Client {
         self.out.clear();
         self.flushed += 1;
         Ok(())
+    }
+
+    pub(super) async fn flush_if_full(&mut self) -> Result<()> {
+        if self.out.len() > FLUSH_BYTES { self.flush().await } else { Ok(()) }
     }
 
     /// Frees the buffers that a large message has left, before the client may be idle for a long time.

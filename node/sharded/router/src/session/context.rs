@@ -8,9 +8,9 @@ use quartet_plan::{Action, Statement};
 
 use super::shared::Shared;
 use crate::control::interrupts::Handle;
-use crate::shards::connection::{Credentials, QueryError};
+use crate::shards::connection::{Credentials, Result};
 
-pub(super) struct Context {
+pub(crate) struct Context {
     pub(super) router: Arc<Shared>,
     /// The only shard of a client with direct access.
     pub(super) direct: Option<u16>,
@@ -75,7 +75,7 @@ impl Context {
         Err(SqlError::new(SqlState::DISK_FULL, why).hint(hint))
     }
 
-    pub(super) async fn oids(&self, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>, QueryError> {
+    pub(super) async fn oids(&self, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>> {
         self.router.catalogs.oids(&self.database, catalog, shard).await
     }
 }

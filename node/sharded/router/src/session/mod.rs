@@ -11,7 +11,7 @@
 //! 5. `transaction/participants.rs` brings these shards into the transaction, if one is open. For each shard, `connections`
 //!    chooses an instance, takes a connection from the pool, and gives it the session's settings.
 //! 6. `execute` sends the statement, and writes the rows to the output of `client`. It returns the command tag. If a shard
-//!    reports a newer catalog, `execute/replan.rs` may go back to step 4.
+//!    reports a newer catalog, it may go back to step 4.
 //! 7. `transaction/end.rs` commits a transaction that the router has begun for this statement. It reads changed settings
 //!    back from the shards, so that the session's other connections can get them.
 //! 8. `protocol` adds the command tag or the error, and then ReadyForQuery, and sends the output. Many rows are sent earlier.
@@ -22,7 +22,7 @@
 //! - A single statement for one shard usually opens no transaction. The shard gets no BEGIN and commits by itself in step 6.
 //! - Without BEGIN, the statements of one Query or one group share a transaction. It commits before the Query's last command
 //!   tag, or at Sync.
-//! - Several executions for the same shard can go from `protocol/batch.rs` straight to `execute/batch.rs`.
+//! - Several executions for the same shard can go from `protocol/batch.rs` straight to `execute/commands/batch/mod.rs`.
 //!
 //! # Terms
 //!
@@ -42,7 +42,7 @@
 //! |---|---|
 //! | `protocol` | the login, the client's messages, prepared statements and portals |
 //! | `replication` | the relay for logical replication, which needs none of the next three parts |
-//! | `execute` | one file for each way to run a plan. It keeps nothing between requests |
+//! | `execute` | the steps of a statement, and the ways to run its plan. It keeps nothing between requests |
 //! | `transaction` | the shards of the open transaction, savepoints, cursors and LISTEN |
 //! | `connections` | the connections from the pool, and the settings that they must have |
 //! | `client`, `filter` | the connection to the client, with its output buffer; changes to the rows in that buffer |

@@ -1,7 +1,7 @@
 //! Plans a statement that needs rows of several shards in one place.
 //!
 //! The router *fetches* the needed rows from the shards, and PostgreSQL runs the statement with these rows as parameters.
-//! This folder only writes the SQL. The router's `session/execute/fetch.rs` runs it. For example:
+//! This folder only writes the SQL. The router's `session/execute/fetch/` runs it. For example:
 //!
 //! ```text
 //! the client sends  SELECT h.b FROM orders o JOIN home h ON h.k = o.a WHERE o.b > 5
@@ -14,7 +14,7 @@
 //! fetched rows (`Strategy::Broadcast`). The table that a statement changes is never replaced by fetched rows.
 //!
 //! A shard's sources must come from one snapshot. If the transaction has none, one query returns them all: see the router's
-//! `session/execute/sources.rs`. The rows are in PostgreSQL's binary format, so their values, types and collations do not
+//! `session/execute/fetch/sources.rs`. The rows are in PostgreSQL's binary format, so their values, types and collations do not
 //! depend on any setting. `src/tests/fetching.sql` shows complete plans.
 //!
 //! # Terms
@@ -34,7 +34,7 @@
 //!
 //! # Steps
 //!
-//! [`Fetch::with_options`] parses and binds the statement, and then takes these steps:
+//! [`Fetch::plan`] parses and binds the statement, and then takes these steps:
 //!
 //! 1. `subqueries` makes a source of each subquery that the shards can compute. `decorrelate` and `partial_groups` may rewrite
 //!    the statement to get more such subqueries. Planning then starts again with the new text.
@@ -49,11 +49,11 @@
 //! Steps 1 to 3 record their changes of the text in the `editor`, which applies them at the end.
 //! The plan only lists the possible restrictions. While the router fetches, `schedule` chooses among them.
 //!
-//! The router may call [`Fetch::with_options`] several times for one statement:
+//! The router may call [`Fetch::plan`] several times for one statement:
 //!
 //! | it plans again if | with |
 //! |---|---|
-//! | [`Fetch::undescribed`] is not empty | more entries in [`Site::described`] |
+//! | it has got [`FetchOutcome::NeedsColumnsOf`] | more entries in [`Site::described`] |
 //! | a shard has failed to compute an expression | [`FetchOptions::is_cautious`] |
 //! | the fetched rows were too many for parameters | [`Site::stored`] |
 //! | the query of [`Fetch::proof`] has returned false | more [`FetchOptions::spare_rows`], or `None` |
@@ -105,11 +105,17 @@ const REWRITES_MAX: usize = 16;
 /// A statement with more sources gets no restrictions. Finding and trying them would take too long.
 const RESTRICTED_SOURCES_MAX: usize = 128;
 
+#[derive(Debug)]
+pub enum FetchOutcome {
+    Ready(Fetch),
+    /// Add these queries to [`Site::described`], and plan again.
+    NeedsColumnsOf(Vec<String>),
+}
+
 /// The plan: which rows to fetch, and the statement that reads them.
 #[derive(Debug, Default)]
 pub struct Fetch {
-    /// Queries whose columns the planner must know. If there are any, the plan is not valid yet: add them to
-    /// [`Site::described`], and plan again.
+    /// How [`Self::new`] and [`Self::with_options`] report [`FetchOutcome::NeedsColumnsOf`].
     pub undescribed: Vec<String>,
     pub sources: Vec<Source>,
     /// The statement with one more parameter for each carrier. It does not read those of a source that is in place.
@@ -163,17 +169,20 @@ impl Fetch {
         site: Site<'_>,
         options: FetchOptions,
     ) -> Result<Self, SqlError> {
-        Self::with_portable_parameters(schema, text, site, options, &BTreeSet::new())
+        Ok(match Self::plan(schema, text, site, options, &BTreeSet::new())? {
+            FetchOutcome::Ready(plan) => plan,
+            FetchOutcome::NeedsColumnsOf(undescribed) => Self { undescribed, ..Self::default() },
+        })
     }
 
     /// `portable` is from the scan of [`Statement::with_portable_parameters`].
-    pub fn with_portable_parameters(
+    pub fn plan(
         schema: &Schema,
         text: &str,
         site: Site<'_>,
         options: FetchOptions,
         portable: &BTreeSet<usize>,
-    ) -> Result<Self, SqlError> {
+    ) -> Result<FetchOutcome, SqlError> {
         // Only these survive when planning starts again.
         let mut text = text.to_owned();
         let mut undescribed = Vec::new();
@@ -230,7 +239,11 @@ impl Fetch {
                 continue;
             }
 
-            return planner.finish();
+            let plan = planner.finish()?;
+            if plan.undescribed.is_empty() {
+                return Ok(FetchOutcome::Ready(plan));
+            }
+            return Ok(FetchOutcome::NeedsColumnsOf(plan.undescribed));
         }
     }
 

@@ -20,7 +20,7 @@ use super::{has_equal_copies, new_database, pending, snapshots};
 use crate::commit::Committer;
 use crate::schema::unprivileged;
 use crate::shards::Shards;
-use crate::shards::connection::{QueryError, ServerConnection, on_each, value_on_each};
+use crate::shards::connection::{Result, ServerConnection, on_each, value_on_each};
 
 const PROBLEM_CHARS_MAX: usize = 2000;
 /// For a transaction that waits while another shard reads a whole table.
@@ -73,11 +73,7 @@ impl Decision {
 }
 
 /// Fails if the tables are distributed over another number of shards than the router has: it would miss rows.
-pub(crate) async fn check_shards(
-    shards: &Shards,
-    database: &str,
-    first: &Snapshot,
-) -> Result<(), QueryError> {
+pub(crate) async fn check_shards(shards: &Shards, database: &str, first: &Snapshot) -> Result<()> {
     let mut counts = first.stored().into_values().filter_map(|it| Some(it.sharding?.shards));
     let own = shards.count();
     let Some(stored) = counts.find(|stored| *stored != own) else { return Ok(()) };
@@ -103,7 +99,7 @@ pub(crate) async fn align(
     settings: &Settings,
     effort: Effort,
     changed: &mut bool,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     let mut admins = Vec::new();
     for shard in 0..settings.shards {
         match shards.admin(database, shard).await {
@@ -132,7 +128,7 @@ pub(crate) async fn align(
 }
 
 /// Begins a transaction that excludes other routers, and the DDL of clients. A thorough check does not wait for them.
-async fn lock_definitions(admin: &mut ServerConnection, effort: Effort) -> Result<(), QueryError> {
+async fn lock_definitions(admin: &mut ServerConnection, effort: Effort) -> Result<()> {
     const LOCK: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE";
     if effort != Effort::Thorough {
         return admin.query(&format!("BEGIN; {LONG_TRANSACTION}; {LOCK}")).await.map(drop);
@@ -151,7 +147,7 @@ async fn lock_definitions(admin: &mut ServerConnection, effort: Effort) -> Resul
 }
 
 impl Alignment<'_, '_> {
-    async fn run(&mut self, effort: Effort, misplaced: &BTreeMap<u32, bool>) -> Result<(), QueryError> {
+    async fn run(&mut self, effort: Effort, misplaced: &BTreeMap<u32, bool>) -> Result<()> {
         let mut all = snapshots(self.workers.admins).await?;
         let is_new = new_database::is_new(&all)?;
         if all[0].hash.is_none() {
@@ -184,7 +180,7 @@ impl Alignment<'_, '_> {
     }
 
     /// A database that may have rows keeps the hash of format version 1.
-    async fn choose_hash(&mut self, is_new: bool) -> Result<(), QueryError> {
+    async fn choose_hash(&mut self, is_new: bool) -> Result<()> {
         on_each(self.workers.admins, BEGIN).await?;
         let name = serde_json::to_value(if is_new { Hash::Md5 } else { Hash::Xxh3 }).unwrap_or_default();
         on_each(
@@ -205,7 +201,7 @@ impl Alignment<'_, '_> {
     }
 
     /// For each table whose old rows were never checked, or were wrong: whether some are wrong now.
-    async fn validate(&mut self) -> Result<BTreeMap<u32, bool>, QueryError> {
+    async fn validate(&mut self) -> Result<BTreeMap<u32, bool>> {
         let all = snapshots(self.workers.admins).await?;
         let is_unchecked = |it: &&Relation| it.guard.as_ref().is_some_and(|it| !it.validated);
         let unchecked: Vec<BTreeSet<_>> = all
@@ -231,7 +227,7 @@ impl Alignment<'_, '_> {
     }
 
     /// Whether all rows of one shard fulfill the table's constraint. If so, the constraint is marked as valid.
-    async fn validate_rows(&mut self, table: &Relation, shard: usize) -> Result<bool, QueryError> {
+    async fn validate_rows(&mut self, table: &Relation, shard: usize) -> Result<bool> {
         let owner = self.workers.owner(table).await?;
         let mut instances = self.workers.begin(&owner, Some(table)).await?;
         on_each(&mut instances, LONG_TRANSACTION).await?;
@@ -246,11 +242,7 @@ impl Alignment<'_, '_> {
         }
     }
 
-    async fn decide(
-        &mut self,
-        first: &Arc<Snapshot>,
-        misplaced: &BTreeMap<u32, bool>,
-    ) -> Result<Decision, QueryError> {
+    async fn decide(&mut self, first: &Arc<Snapshot>, misplaced: &BTreeMap<u32, bool>) -> Result<Decision> {
         let mut decision = Decision { placements: first.stored(), ..Decision::default() };
         for (oid, placement) in &mut decision.placements {
             placement.misplaced = misplaced.get(oid).copied().unwrap_or(placement.misplaced);
@@ -318,7 +310,7 @@ impl Alignment<'_, '_> {
     }
 
     /// Whether another shard than 0 has rows of the table.
-    async fn has_rows_elsewhere(&mut self, table: &Relation) -> Result<bool, QueryError> {
+    async fn has_rows_elsewhere(&mut self, table: &Relation) -> Result<bool> {
         let mut readers = self.workers.begin_reading(table).await?;
         let any_row = format!("SELECT EXISTS (SELECT FROM {})", table.path);
         let answers = value_on_each(&mut readers[1..], &any_row).await?;
@@ -327,7 +319,7 @@ impl Alignment<'_, '_> {
     }
 
     /// Whether the table's rows are where the placement wants them.
-    async fn fits(&mut self, table: &Relation, placement: &Placement) -> Result<bool, QueryError> {
+    async fn fits(&mut self, table: &Relation, placement: &Placement) -> Result<bool> {
         let mut readers = self.workers.begin_reading(table).await?;
         on_each(&mut readers, LONG_TRANSACTION).await?;
 
@@ -344,7 +336,7 @@ impl Alignment<'_, '_> {
     }
 
     /// One transaction for each table, so that a busy table does not hold up the others.
-    async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<(), QueryError> {
+    async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<()> {
         let missing = decision.statements(all);
         if missing.is_empty() {
             return Ok(());
@@ -373,11 +365,7 @@ impl Alignment<'_, '_> {
     }
 
     /// The statements are made while the table cannot be replaced, because they contain its defaults and policies.
-    async fn guard_superusers_table(
-        &mut self,
-        table: &Relation,
-        decision: &Decision,
-    ) -> Result<(), QueryError> {
+    async fn guard_superusers_table(&mut self, table: &Relation, decision: &Decision) -> Result<()> {
         let all = snapshots(&mut self.workers.begin(&Owner::Superuser, Some(table)).await?).await?;
         let is_same = all[0].relation(table.oid).is_some_and(|current| current.path == table.path);
         let statements = decision.statements(&all).remove(&table.oid).filter(|_| is_same).unwrap_or_default();
@@ -390,7 +378,7 @@ impl Alignment<'_, '_> {
         first: &Snapshot,
         by_table: BTreeMap<u32, Vec<Vec<String>>>,
         decision: &Decision,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         let mut result = Ok(());
         for (oid, statements) in by_table {
             let table = first.relation(oid);
@@ -427,7 +415,7 @@ async fn has_own_rows(
     readers: &mut [&mut ServerConnection],
     table: &Relation,
     sharding: &Sharding,
-) -> Result<bool, QueryError> {
+) -> Result<bool> {
     for reader in readers {
         let condition = sharding.condition(reader.target.shard);
         let has_others = format!("SELECT EXISTS (SELECT FROM {} WHERE NOT {condition})", table.path);

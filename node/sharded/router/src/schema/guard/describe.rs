@@ -13,7 +13,7 @@ use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::changes::{Changes, Described, Hashes};
 use quartet_plan::catalog::snapshot::{DESCRIBE, Snapshot};
 
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{QueryError, Result, ServerConnection};
 use crate::shards::topology::Role;
 
 /// How many relations are remembered, for all instances and databases together. The database that was read last can have more.
@@ -62,7 +62,7 @@ impl Reading {
     pub(crate) async fn of_all(
         instances: &mut [&mut ServerConnection],
         earlier: &[Arc<Bookmarked>],
-    ) -> Result<Vec<Self>, QueryError> {
+    ) -> Result<Vec<Self>> {
         let rewriting = instances.len() > 1;
         let readings = instances
             .iter_mut()
@@ -75,7 +75,7 @@ impl Reading {
         instance: &mut ServerConnection,
         earlier: Option<&Arc<Bookmarked>>,
         rewriting: bool,
-    ) -> Result<Self, QueryError> {
+    ) -> Result<Self> {
         if let Some(earlier) = earlier
             && let Some(sql) = earlier.query_for_changes(rewriting)
             && let Some(changes) = parse_changes(&instance.value(&sql).await?)?
@@ -97,10 +97,7 @@ impl Reading {
 
 impl Bookmarked {
     /// On one of the router's own connections, outside of a transaction.
-    pub(crate) async fn read(
-        admin: &mut ServerConnection,
-        earlier: Option<&Self>,
-    ) -> Result<Self, QueryError> {
+    pub(crate) async fn read(admin: &mut ServerConnection, earlier: Option<&Self>) -> Result<Self> {
         if let Some(earlier) = earlier
             && let Some(sql) = earlier.query_for_changes(false)
             && let Some(changes) = parse_changes(&ask_records(admin, &sql).await?)?
@@ -162,14 +159,12 @@ pub(super) fn has_old_functions(snapshot: &Snapshot) -> bool {
 }
 
 /// Waits for no lock on a user's table.
-pub(crate) async fn snapshot(instance: &mut ServerConnection) -> Result<Snapshot, QueryError> {
+pub(crate) async fn snapshot(instance: &mut ServerConnection) -> Result<Snapshot> {
     read(instance, false).await.map(|(snapshot, _)| snapshot)
 }
 
 /// At least one, in the order of the instances. With several shards, they have the statements that must be rewritten.
-pub(super) async fn snapshots(
-    instances: &mut [&mut ServerConnection],
-) -> Result<Vec<Arc<Snapshot>>, QueryError> {
+pub(super) async fn snapshots(instances: &mut [&mut ServerConnection]) -> Result<Vec<Arc<Snapshot>>> {
     let rewriting = instances.len() > 1;
     let all = futures::future::join_all(instances.iter_mut().map(|instance| read(instance, rewriting))).await;
     all.into_iter().map(|outcome| outcome.map(|(snapshot, _)| Arc::new(snapshot))).collect()
@@ -185,7 +180,7 @@ fn parse_changes(answer: &str) -> Result<Option<Changes>, SqlError> {
 }
 
 /// Empty if the records of DDL cannot be used: on a replica, or on a full volume.
-async fn ask_records(admin: &mut ServerConnection, sql: &str) -> Result<String, QueryError> {
+async fn ask_records(admin: &mut ServerConnection, sql: &str) -> Result<String> {
     if admin.target.role == Role::Replica {
         return Ok(String::new());
     }
@@ -198,7 +193,7 @@ async fn ask_records(admin: &mut ServerConnection, sql: &str) -> Result<String, 
     }
 }
 
-async fn read(instance: &mut ServerConnection, rewriting: bool) -> Result<(Snapshot, Hashes), QueryError> {
+async fn read(instance: &mut ServerConnection, rewriting: bool) -> Result<(Snapshot, Hashes)> {
     let Ok([database, version]) = <[String; 2]>::try_from(instance.query(DATABASE).await?.concat()) else {
         return Ok((Snapshot::parse(&instance.value(DESCRIBE).await?)?, Hashes::new()));
     };

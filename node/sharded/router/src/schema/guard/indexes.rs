@@ -8,7 +8,7 @@ use quartet_pgwire::{SqlError, SqlState};
 
 use crate::commit::confirmed;
 use crate::shards::Shards;
-use crate::shards::connection::{QueryError, ServerConnection, value_on_each};
+use crate::shards::connection::{Result, ServerConnection, value_on_each};
 
 /// What must be equal on all shards, as far as it can be read without a lock.
 const DEFINITION: &str = "SELECT (indrelid::regclass, indisunique, indpred IS NULL, indexprs IS NULL, ARRAY( \
@@ -35,7 +35,7 @@ pub(crate) struct Invalidated(u32);
 
 impl Indexes<'_> {
     /// Returns the table's indexes in the order of their OIDs.
-    pub(crate) async fn of_table(self, table: u32) -> Result<Vec<Index>, QueryError> {
+    pub(crate) async fn of_table(self, table: u32) -> Result<Vec<Index>> {
         let sql = format!(
             "SELECT oid, relname, oid::regclass, indisvalid FROM pg_index JOIN pg_class ON oid = indexrelid \
              WHERE indrelid = {table} ORDER BY 1"
@@ -48,26 +48,26 @@ impl Indexes<'_> {
     }
 
     /// The paths of those that are invalid on shard 0.
-    pub(crate) async fn invalid(self) -> Result<Vec<String>, QueryError> {
+    pub(crate) async fn invalid(self) -> Result<Vec<String>> {
         let sql = "SELECT oid::regclass FROM pg_index JOIN pg_class ON oid = indexrelid \
                    WHERE NOT indisvalid AND relkind = 'i' AND relpersistence <> 't' AND relnamespace <> 'pg_toast'::regnamespace";
         Ok(self.query(0, sql).await?.concat())
     }
 
     /// If the index is valid on shard 0: the first shard on which it is not.
-    pub(crate) async fn shard_without(self, path: &str) -> Result<Option<u16>, QueryError> {
+    pub(crate) async fn shard_without(self, path: &str) -> Result<Option<u16>> {
         let first = self.query(0, &format!("{DEFINITION} WHERE {} AND indisvalid", named(path))).await?;
         if first.is_empty() { Ok(None) } else { self.shard_with_other(path, &first).await }
     }
 
     /// `None` if it was not valid.
-    pub(crate) async fn invalidate(self, path: &str) -> Result<Option<Invalidated>, QueryError> {
+    pub(crate) async fn invalidate(self, path: &str) -> Result<Option<Invalidated>> {
         let changed = self.set_valid(false, &format!("{} AND indisvalid", named(path))).await?;
         Ok(changed.map(Invalidated))
     }
 
     /// Fails unless all other shards have the index, and nothing has changed it since it was invalidated.
-    pub(crate) async fn validate(self, index: &Index, since: Option<Invalidated>) -> Result<(), QueryError> {
+    pub(crate) async fn validate(self, index: &Index, since: Option<Invalidated>) -> Result<()> {
         let own = format!("indexrelid = {}", index.oid);
         let first = self.query(0, &format!("{DEFINITION} WHERE {own}")).await?;
         if let Some(shard) = self.shard_with_other(&index.path, &first).await? {
@@ -81,7 +81,7 @@ impl Indexes<'_> {
         }
     }
 
-    async fn shard_with_other(self, path: &str, first: &[Vec<String>]) -> Result<Option<u16>, QueryError> {
+    async fn shard_with_other(self, path: &str, first: &[Vec<String>]) -> Result<Option<u16>> {
         let sql = format!("{DEFINITION} WHERE {} AND indisvalid", named(path));
         for shard in 1..self.shards.count() {
             if self.query(shard, &sql).await? != first {
@@ -92,7 +92,7 @@ impl Indexes<'_> {
     }
 
     /// Returns the ID of its transaction, if an index meets the condition.
-    async fn set_valid(self, is_valid: bool, condition: &str) -> Result<Option<u32>, QueryError> {
+    async fn set_valid(self, is_valid: bool, condition: &str) -> Result<Option<u32>> {
         // An update of one of its columns makes sessions plan the table's statements again. No DDL updates that of `ctid`.
         let sql = format!(
             "WITH changed AS (UPDATE pg_index SET indisvalid = {is_valid} WHERE {condition} RETURNING indrelid) \
@@ -104,16 +104,13 @@ impl Indexes<'_> {
         Ok(confirmed(&admin, changed).await?.parse().ok())
     }
 
-    async fn query(self, shard: u16, sql: &str) -> Result<Vec<Vec<String>>, QueryError> {
+    async fn query(self, shard: u16, sql: &str) -> Result<Vec<Vec<String>>> {
         self.shards.admin(self.database, shard).await?.query(sql).await
     }
 }
 
 /// In a client's transaction on all shards, after a command that may have rebuilt indexes. `paths`: those that were invalid.
-pub(crate) async fn check_rebuilt(
-    instances: &mut [&mut ServerConnection],
-    paths: &[String],
-) -> Result<(), QueryError> {
+pub(crate) async fn check_rebuilt(instances: &mut [&mut ServerConnection], paths: &[String]) -> Result<()> {
     for path in paths {
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_catalog.pg_index JOIN pg_catalog.pg_class AS c ON c.oid = indexrelid \

@@ -34,7 +34,7 @@ use quartet_plan::catalog::{Catalog, Placements, relatives};
 pub(crate) use statements::add_constraint;
 use statements::{CONSTRAINT, Wanted};
 
-use crate::shards::connection::{QueryError, ServerConnection, value_on_each};
+use crate::shards::connection::{QueryError, Result, ServerConnection, value_on_each};
 
 /// Whether a shard has rejected a row that does not belong there.
 pub(crate) fn is_violation(error: &QueryError) -> bool {
@@ -111,7 +111,7 @@ impl Definition<'_> {
     pub(crate) async fn finish(
         &self,
         instances: &mut [&mut ServerConnection],
-    ) -> Result<(Catalog, Vec<Reading>), QueryError> {
+    ) -> Result<(Catalog, Vec<Reading>)> {
         let mut readings = Reading::of_all(instances, self.earlier).await?;
         let mut placements = self.placements(&readings[0].whole.snapshot)?;
         if self.concerns_unread(&readings[0], &placements) {
@@ -215,10 +215,7 @@ fn refused(name: &str, why: &str) -> SqlError {
 }
 
 /// The caller must keep others from changing the table.
-async fn has_equal_copies(
-    instances: &mut [&mut ServerConnection],
-    table: &Relation,
-) -> Result<bool, QueryError> {
+async fn has_equal_copies(instances: &mut [&mut ServerConnection], table: &Relation) -> Result<bool> {
     let hash = "pg_catalog.hashtextextended(pg_catalog.format('%s', copy.*), 0)";
     // The table's policies may run code, which must leave nothing behind.
     let sum = format!("SELECT pg_catalog.sum({hash}) FROM {} AS copy", table.path);

@@ -11,7 +11,7 @@ use quartet_pgwire::{Backend, SqlError, SqlState};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{DESCRIBE_SQL, Placements};
 
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.
@@ -34,7 +34,7 @@ const BEGIN_INSTALL: &str = "BEGIN; LOCK pg_event_trigger IN SHARE UPDATE EXCLUS
 const BEGIN_UPGRADE: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE; LOCK quartet.state IN EXCLUSIVE MODE; \
     SET LOCAL quartet.moving = on; SET LOCAL lock_timeout = '2s';";
 
-pub(super) async fn install(instance: &mut ServerConnection) -> Result<(), QueryError> {
+pub(super) async fn install(instance: &mut ServerConnection) -> Result<()> {
     while first_statements(instance).await?.is_some() {
         let Err(error) = install_in_turn(instance).await else { break };
         instance.query("ROLLBACK").await?;
@@ -46,7 +46,7 @@ pub(super) async fn install(instance: &mut ServerConnection) -> Result<(), Query
     Ok(())
 }
 
-async fn install_in_turn(instance: &mut ServerConnection) -> Result<(), QueryError> {
+async fn install_in_turn(instance: &mut ServerConnection) -> Result<()> {
     instance.query(BEGIN_INSTALL).await?;
     let script = first_statements(instance).await?.map(|first| {
         let functions = FUNCTIONS.concat().replace("{DETOURS}", DETOURS);
@@ -56,7 +56,7 @@ async fn install_in_turn(instance: &mut ServerConnection) -> Result<(), QueryErr
 }
 
 /// What must run before [`FUNCTIONS`]. `None` if the schema is up to date.
-async fn first_statements(instance: &mut ServerConnection) -> Result<Option<String>, QueryError> {
+async fn first_statements(instance: &mut ServerConnection) -> Result<Option<String>> {
     let state = format!(
         "SELECT CASE WHEN pg_get_userbyid(nspowner) <> current_user THEN 'foreign' \
          WHEN obj_description(oid, 'pg_namespace')::int >= {VERSION} THEN 'current' ELSE 'old' END \
@@ -95,7 +95,7 @@ pub(super) async fn distribute(
     instances: &mut [&mut ServerConnection],
     first: &Snapshot,
     placements: &Placements,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     let Some((source, others)) = instances.split_first_mut() else { return Ok(()) };
     // Without triggers and foreign keys.
     let prepare =
@@ -125,7 +125,7 @@ async fn copy(
     to: &mut ServerConnection,
     table: &Relation,
     condition: &str,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     let columns = table.columns.iter().filter(|column| !column.generated);
     let columns = columns.map(|column| escape_identifier(&column.name)).collect::<Vec<_>>().join(", ");
     if columns.is_empty() {

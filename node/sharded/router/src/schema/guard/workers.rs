@@ -10,7 +10,7 @@ use quartet_plan::catalog::snapshot::Relation;
 use super::has_equal_copies;
 use crate::commit::Committer;
 use crate::schema::unprivileged;
-use crate::shards::connection::{QueryError, ServerConnection, on_each};
+use crate::shards::connection::{Result, ServerConnection, on_each};
 
 /// Waiting for a lock on a table blocks its other users.
 pub(super) const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
@@ -50,12 +50,12 @@ impl<'a, 'b> Workers<'a, 'b> {
     }
 
     /// The owner of a table of shard 0.
-    pub(super) async fn owner(&mut self, table: &Relation) -> Result<Owner, QueryError> {
+    pub(super) async fn owner(&mut self, table: &Relation) -> Result<Owner> {
         let user = unprivileged::owner(self.admins[0], table.oid).await?;
         Ok(user.map_or(Owner::Superuser, Owner::User))
     }
 
-    pub(super) async fn of(&mut self, owner: &Owner) -> Result<Vec<&mut ServerConnection>, QueryError> {
+    pub(super) async fn of(&mut self, owner: &Owner) -> Result<Vec<&mut ServerConnection>> {
         let Owner::User(user) = owner else {
             return Ok(self.admins.iter_mut().map(|admin| &mut **admin).collect());
         };
@@ -69,7 +69,7 @@ impl<'a, 'b> Workers<'a, 'b> {
         Ok(each.map(|(unprivileged, admin)| unprivileged.as_mut().unwrap_or(&mut **admin)).collect())
     }
 
-    async fn connect(&mut self, user: &str) -> Result<Vec<Option<ServerConnection>>, QueryError> {
+    async fn connect(&mut self, user: &str) -> Result<Vec<Option<ServerConnection>>> {
         let Committer { shards, database } = self.committer;
         let each = (0..).zip(self.closed.clone()).map(|(shard, is_closed)| async move {
             if is_closed {
@@ -85,7 +85,7 @@ impl<'a, 'b> Workers<'a, 'b> {
         &mut self,
         owner: &Owner,
         table: Option<&Relation>,
-    ) -> Result<Vec<&mut ServerConnection>, QueryError> {
+    ) -> Result<Vec<&mut ServerConnection>> {
         let path = escape_literal(table.map_or("", |table| &table.path));
         let preparation = match (owner, table) {
             (Owner::User(_), _) => include_str!("privileges.sql"),
@@ -103,10 +103,7 @@ impl<'a, 'b> Workers<'a, 'b> {
     }
 
     /// Begins a transaction on each shard that sees all rows of the table. The caller must roll it back.
-    pub(super) async fn begin_reading(
-        &mut self,
-        table: &Relation,
-    ) -> Result<Vec<&mut ServerConnection>, QueryError> {
+    pub(super) async fn begin_reading(&mut self, table: &Relation) -> Result<Vec<&mut ServerConnection>> {
         let owner = self.owner(table).await?;
         let mut readers = self.begin(&owner, Some(table)).await?;
         on_each(&mut readers, SHOW_ALL_ROWS).await?;
@@ -119,7 +116,7 @@ impl<'a, 'b> Workers<'a, 'b> {
         owner: &Owner,
         statements: &[Vec<String>],
         copies: Option<&Relation>,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         let closed = self.closed.clone();
         let mut instances = self.of(owner).await?;
         for (instance, statements) in instances.iter_mut().zip(statements) {
@@ -143,7 +140,7 @@ impl<'a, 'b> Workers<'a, 'b> {
         self.commit(owner).await
     }
 
-    pub(super) async fn commit(&mut self, owner: &Owner) -> Result<(), QueryError> {
+    pub(super) async fn commit(&mut self, owner: &Owner) -> Result<()> {
         *self.changed = true;
         self.committer.commit(&mut self.of(owner).await?, false).await
     }

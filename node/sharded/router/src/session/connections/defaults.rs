@@ -8,7 +8,7 @@ use std::fmt::Write;
 use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{SqlError, SqlState};
 
-use crate::shards::connection::{Credentials, QueryError, ServerConnection};
+use crate::shards::connection::{Credentials, Result, ServerConnection};
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Defaults(BTreeMap<String, String>);
@@ -33,7 +33,7 @@ impl Defaults {
     }
 
     /// Those that a new connection has got.
-    pub(super) async fn read(instance: &mut ServerConnection) -> Result<Self, QueryError> {
+    pub(super) async fn read(instance: &mut ServerConnection) -> Result<Self> {
         let role = "pg_catalog.quote_ident(session_user)::pg_catalog.regrole::pg_catalog.oid";
         let database =
             "(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())";
@@ -47,7 +47,7 @@ impl Defaults {
         current: &Self,
         login: &Credentials,
         superuser: &mut ServerConnection,
-    ) -> Result<Credentials, QueryError> {
+    ) -> Result<Credentials> {
         let names = self.0.keys().chain(current.0.keys()).map(|name| escape_literal(name));
         // The server's own values, for the settings that a user can choose.
         let sql = format!(

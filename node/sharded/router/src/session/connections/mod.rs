@@ -32,7 +32,7 @@ use self::settings::{SessionSettings, locks_lost};
 use self::sharing::Leftovers;
 use self::termination::Termination;
 use super::context::Context;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::{LoginId, Pooled, Scope, Slot, Usage};
 use crate::shards::topology::{Role, Target};
 use crate::shards::{RETRY_INTERVAL, unreachable};
@@ -41,14 +41,13 @@ use crate::shards::{RETRY_INTERVAL, unreachable};
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RunOn {
+pub(crate) enum RunOn {
     ReplicaAllowed,
     Primary,
 }
 
-/// Identifies one of the session's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct ConnectionKey {
+pub(crate) struct ConnectionKey {
     pub(super) shard: u16,
     pub(super) role: Role,
 }
@@ -64,7 +63,7 @@ impl ConnectionKey {
 }
 
 /// The connections that the session has taken from the pool.
-pub(super) struct Connections {
+pub(crate) struct Connections {
     context: Arc<Context>,
     pub(super) settings: SessionSettings,
     pub(super) termination: Arc<Termination>,
@@ -178,11 +177,7 @@ impl Connections {
     }
 
     /// Returns a connection with the session's settings, for work on this shard alone. It must not be in a transaction.
-    pub(super) async fn connection(
-        &mut self,
-        shard: u16,
-        run_on: RunOn,
-    ) -> Result<ConnectionKey, QueryError> {
+    pub(super) async fn connection(&mut self, shard: u16, run_on: RunOn) -> Result<ConnectionKey> {
         self.connection_for(Scope::Shard(shard), shard, run_on).await
     }
 
@@ -192,7 +187,7 @@ impl Connections {
         scope: Scope,
         shard: u16,
         run_on: RunOn,
-    ) -> Result<ConnectionKey, QueryError> {
+    ) -> Result<ConnectionKey> {
         self.check_terminated().await?;
         self.context.handle.interrupts.check()?;
 
@@ -237,7 +232,7 @@ impl Connections {
     }
 
     /// Does the work of [`Self::connection_for`] for these shards at the same time. That must follow, and reports errors.
-    pub(super) async fn connect_ahead(&mut self, shards: &[u16], run_on: RunOn) -> Result<(), QueryError> {
+    pub(super) async fn connect_ahead(&mut self, shards: &[u16], run_on: RunOn) -> Result<()> {
         let preferred = |shard: &u16| {
             let replica = (run_on == RunOn::ReplicaAllowed).then(|| self.replicas(*shard).into_iter().next());
             replica.flatten().or_else(|| self.context.router.shards.topology.primary(*shard))
@@ -298,7 +293,7 @@ impl Connections {
     }
 
     /// Makes sure that the session holds an open connection to the target, with its settings.
-    async fn connect(&mut self, target: &Target) -> Result<ConnectionKey, QueryError> {
+    async fn connect(&mut self, target: &Target) -> Result<ConnectionKey> {
         let connection = ConnectionKey::to(target);
         let is_connected =
             self.get(connection).is_ok_and(|instance| instance.target == *target && instance.is_open());

@@ -7,12 +7,12 @@ use super::defaults::Defaults;
 use super::settings::check_parameters;
 use super::sharing::reset_sql;
 use crate::session::context::Context;
-use crate::shards::connection::{Credentials, QueryError, ServerConnection};
+use crate::shards::connection::{Credentials, Result, ServerConnection};
 use crate::shards::pool::Pooled;
 use crate::shards::topology::Target;
 
 impl Connections {
-    pub(super) async fn obtain(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+    pub(super) async fn obtain(&self, target: &Target) -> Result<Box<Pooled>> {
         match self.reuse(target).await {
             Some(pooled) => Ok(pooled),
             None => Box::pin(self.open_connection(target)).await,
@@ -42,7 +42,7 @@ impl Connections {
         Some(pooled)
     }
 
-    async fn open_connection(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+    async fn open_connection(&self, target: &Target) -> Result<Box<Pooled>> {
         let open = self.context.router.pool.make_room(target);
         let mut instance = log_in(&self.context, target, &self.context.credentials).await?;
 
@@ -72,7 +72,7 @@ pub(super) async fn log_in(
     context: &Context,
     target: &Target,
     login: &Credentials,
-) -> Result<ServerConnection, QueryError> {
+) -> Result<ServerConnection> {
     let shards = &context.router.shards;
     let connected = crate::shards::rights::connect(shards, target, login).await;
 

@@ -11,7 +11,7 @@ use quartet_plan::{Effects, is_custom_setting};
 
 use super::{ConnectionKey, Connections, RunOn};
 use crate::session::client::Client;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues as Values;
 
 /// Always read, because some statements change them without naming them.
@@ -19,7 +19,7 @@ const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_flo
     default_transaction_isolation default_transaction_read_only default_transaction_deferrable statement_timeout \
     lock_timeout";
 
-pub(in crate::session) const NAMES_MAX: usize = 1000;
+pub(crate) const NAMES_MAX: usize = 1000;
 
 const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
@@ -29,12 +29,12 @@ pub(super) const CHANGED: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.
 const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
 
 /// Not sent when a connection is opened, so that clients with different names can share it.
-pub(in crate::session) const APPLICATION_NAME: &str = "application_name";
+pub(crate) const APPLICATION_NAME: &str = "application_name";
 
-pub(in crate::session) const IDLE_SESSION: &str = "idle_session_timeout";
+pub(crate) const IDLE_SESSION: &str = "idle_session_timeout";
 
 #[derive(Default)]
-pub(in crate::session) struct SessionSettings {
+pub(crate) struct SessionSettings {
     /// The session's settings, as they were last read outside of a transaction.
     values: Arc<Values>,
     /// The name that the client has connected with. RESET returns to it.
@@ -45,37 +45,33 @@ pub(in crate::session) struct SessionSettings {
     epoch: u64,
 
     /// It holds advisory locks that last until the end of the session.
-    pub(in crate::session) holds_locks: bool,
+    pub(crate) holds_locks: bool,
     /// It has had an `idle_session_timeout`, which the shards must not apply.
-    pub(in crate::session) limits_idle_time: bool,
+    pub(crate) limits_idle_time: bool,
 }
 
 /// What must be read back when a transaction ends.
 #[derive(Default)]
-pub(in crate::session) struct Changes {
+pub(crate) struct Changes {
     /// Each with the connection of the last statement that has named it.
     names: BTreeMap<String, ConnectionKey>,
     /// Where settings were changed, the last change last.
-    pub(in crate::session) connections: Vec<ConnectionKey>,
-    pub(in crate::session) locks: bool,
+    pub(crate) connections: Vec<ConnectionKey>,
+    pub(crate) locks: bool,
     /// The effects of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
-    pub(in crate::session) effects: Effects,
+    pub(crate) effects: Effects,
 }
 
 impl Changes {
-    pub(in crate::session) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.connections.is_empty()
     }
 
-    pub(in crate::session) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.names.contains_key(name)
     }
 
-    pub(in crate::session) fn add(
-        &mut self,
-        connection: ConnectionKey,
-        names: impl IntoIterator<Item = String>,
-    ) {
+    pub(crate) fn add(&mut self, connection: ConnectionKey, names: impl IntoIterator<Item = String>) {
         let names = names.into_iter().map(|name| name.to_lowercase());
         let names = names.filter(|name| {
             name != "seed"
@@ -89,21 +85,21 @@ impl Changes {
 }
 
 impl SessionSettings {
-    pub(in crate::session) fn new(application_name: Option<String>) -> Self {
+    pub(crate) fn new(application_name: Option<String>) -> Self {
         let values: Values =
             application_name.iter().map(|name| (APPLICATION_NAME.to_owned(), name.clone())).collect();
         Self { values: Arc::new(values), version: 1, application_name, ..Self::default() }
     }
 
-    pub(in crate::session) fn values(&self) -> &Arc<Values> {
+    pub(crate) fn values(&self) -> &Arc<Values> {
         &self.values
     }
 
-    pub(in crate::session) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    pub(in crate::session) fn note_change(&mut self) {
+    pub(crate) fn note_change(&mut self) {
         self.epoch += 1;
     }
 
@@ -112,12 +108,12 @@ impl SessionSettings {
     }
 
     /// The statement that gives a connection the session's settings, if it has any.
-    pub(in crate::session) fn sql(&self) -> Option<String> {
+    pub(crate) fn sql(&self) -> Option<String> {
         (!self.values.is_empty()).then(|| set_sql(&self.values, false))
     }
 
     /// Outside of a transaction: gives a connection the session's settings.
-    pub(super) async fn apply(&self, instance: &mut ServerConnection) -> Result<(), QueryError> {
+    pub(super) async fn apply(&self, instance: &mut ServerConnection) -> Result<()> {
         if instance.keeps_session() != self.limits_idle_time {
             instance.keep_session(self.limits_idle_time).await;
         }
@@ -131,11 +127,7 @@ impl SessionSettings {
     }
 
     /// The values on this connection of the usual settings, the session's, and those in `changes`.
-    pub(in crate::session) async fn read(
-        &self,
-        instance: &mut ServerConnection,
-        changes: &Changes,
-    ) -> Result<Values, QueryError> {
+    pub(crate) async fn read(&self, instance: &mut ServerConnection, changes: &Changes) -> Result<Values> {
         let names = USUAL
             .split_whitespace()
             .chain(self.values.keys().chain(changes.names.keys()).map(String::as_str));
@@ -166,13 +158,13 @@ impl SessionSettings {
 }
 
 /// The words that may be names of an application's own settings. PostgreSQL cannot list those.
-pub(in crate::session) fn custom_settings(text: &str) -> impl Iterator<Item = String> {
+pub(crate) fn custom_settings(text: &str) -> impl Iterator<Item = String> {
     let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_.$".contains(letter));
     words.filter(|word| is_custom_setting(word)).map(str::to_owned)
 }
 
 /// The role is last, because it decides what may be set.
-pub(in crate::session) fn set_sql(values: &Values, local: bool) -> String {
+pub(crate) fn set_sql(values: &Values, local: bool) -> String {
     let (role, others): (Vec<_>, Vec<_>) = values.iter().partition(|(name, _)| *name == "role");
     let rows = others
         .iter()
@@ -186,7 +178,7 @@ pub(in crate::session) fn set_sql(values: &Values, local: bool) -> String {
 }
 
 /// Rejects settings that change how statements are parsed, because the router's parser supports only the defaults.
-pub(in crate::session) fn check_parameters(parameters: &[(String, String)]) -> Result<(), SqlError> {
+pub(crate) fn check_parameters(parameters: &[(String, String)]) -> Result<(), SqlError> {
     for (name, value) in parameters {
         let hint = match (&name[..], &value[..]) {
             ("client_encoding", "UTF8" | "UNICODE" | "SQL_ASCII") => continue,
@@ -202,7 +194,7 @@ pub(in crate::session) fn check_parameters(parameters: &[(String, String)]) -> R
     Ok(())
 }
 
-pub(in crate::session) fn locks_lost() -> SqlError {
+pub(crate) fn locks_lost() -> SqlError {
     SqlError::fatal(
         SqlState::ADMIN_SHUTDOWN,
         "terminating connection because its advisory locks were lost with a primary",
@@ -212,7 +204,7 @@ pub(in crate::session) fn locks_lost() -> SqlError {
 
 impl Connections {
     /// From now on, no shard closes a connection of the session for being idle.
-    pub(in crate::session) async fn stop_idle_timers(&mut self) {
+    pub(crate) async fn stop_idle_timers(&mut self) {
         self.settings.limits_idle_time = true;
         for instance in self.all() {
             instance.keep_session(true).await;
@@ -220,11 +212,7 @@ impl Connections {
     }
 
     /// Outside of a transaction: finds out what is left of the changes.
-    pub(in crate::session) async fn read_back(
-        &mut self,
-        client: &mut Client,
-        changes: Changes,
-    ) -> Result<(), QueryError> {
+    pub(crate) async fn read_back(&mut self, client: &mut Client, changes: Changes) -> Result<()> {
         if changes.locks {
             let home = ConnectionKey::primary(self.context.home());
             self.settings.holds_locks = self.get(home)?.value(HOLDS_LOCKS).await? == "t";
@@ -289,7 +277,7 @@ impl Connections {
         client: &mut Client,
         connection: ConnectionKey,
         names: Vec<String>,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         if names.is_empty() {
             return Ok(());
         }
@@ -298,7 +286,7 @@ impl Connections {
         self.read_back(client, changes).await
     }
 
-    pub(in crate::session) async fn discard_state(&mut self, client: &mut Client) -> Result<(), QueryError> {
+    pub(crate) async fn discard_state(&mut self, client: &mut Client) -> Result<()> {
         // Taken first, so that it has the names of the session's own settings.
         let first = self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?;
         for instance in self.all() {

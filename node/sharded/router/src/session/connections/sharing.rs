@@ -20,7 +20,7 @@ use super::defaults::Defaults;
 use super::settings::{CHANGED, custom_settings};
 use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::Usage;
 use crate::shards::topology::{Role, Target};
 
@@ -123,9 +123,7 @@ impl Connections {
                     self.held.retain(|pooled| ConnectionKey::to(&pooled.instance.target) != connection);
                     false
                 }
-                Err(_) => {
-                    self.get(connection).is_ok_and(crate::shards::connection::ServerConnection::is_open)
-                }
+                Err(_) => self.get(connection).is_ok_and(ServerConnection::is_open),
             };
             if has_state {
                 return true;
@@ -135,7 +133,7 @@ impl Connections {
     }
 
     /// Before every statement. Those with a plan also get [`Self::note_plan`].
-    pub(in crate::session) fn note_statement(&mut self, statement: &Statement) {
+    pub(crate) fn note_statement(&mut self, statement: &Statement) {
         match &statement.action {
             Action::Query | Action::Transaction(_) | Action::Deallocate(_) | Action::Refused(_) => {}
             Action::Set(name) => {
@@ -152,7 +150,7 @@ impl Connections {
 
     /// Notes what the statement may leave on its connections.
     /// `is_first`: no earlier statement of its transaction has used a shard.
-    pub(in crate::session) fn note_plan(
+    pub(crate) fn note_plan(
         &mut self,
         statement: &Statement,
         catalog: &Catalog,
@@ -204,7 +202,7 @@ impl Connections {
     }
 
     /// Between transactions. Returns whether the session keeps connections that it would give to a waiting session.
-    pub(in crate::session) fn become_idle(&mut self) -> bool {
+    pub(crate) fn become_idle(&mut self) -> bool {
         self.may_use_reserve = false;
         if !self.has_slot() {
             return false;
@@ -228,7 +226,7 @@ impl Connections {
     }
 
     /// The time before which the session keeps its connections for `currval`.
-    pub(in crate::session) fn kept_for_currval_until(&self) -> Option<Instant> {
+    pub(crate) fn kept_for_currval_until(&self) -> Option<Instant> {
         let SequenceUse::Ended(ended) = self.leftovers.used_sequence? else { return None };
         let readers = self.context.router.sequence_readers.lock().unwrap_or_else(PoisonError::into_inner);
         readers
@@ -238,15 +236,13 @@ impl Connections {
     }
 
     /// Returns the connections, unless they have state that the session needs.
-    pub(in crate::session) async fn give_way(&mut self, client: &mut Client) {
+    pub(crate) async fn give_way(&mut self, client: &mut Client) {
         self.context.handle.interrupts.take();
         for connection in self.list() {
             let has_state = match self.has_state(client, connection).await {
                 Ok(has_state) => has_state,
                 // For example, the session has a very short statement_timeout.
-                Err(_) => {
-                    self.get(connection).is_ok_and(crate::shards::connection::ServerConnection::is_open)
-                }
+                Err(_) => self.get(connection).is_ok_and(ServerConnection::is_open),
             };
             if has_state {
                 self.leftovers.is_found = true;
@@ -259,11 +255,7 @@ impl Connections {
         self.return_connections(false);
     }
 
-    async fn has_state(
-        &mut self,
-        client: &mut Client,
-        connection: ConnectionKey,
-    ) -> Result<bool, QueryError> {
+    async fn has_state(&mut self, client: &mut Client, connection: ConnectionKey) -> Result<bool> {
         let state = self.shows_state(connection).await?;
         if state == State::Some {
             return Ok(true);
@@ -282,7 +274,7 @@ impl Connections {
         Ok(false)
     }
 
-    async fn shows_state(&mut self, connection: ConnectionKey) -> Result<State, QueryError> {
+    async fn shows_state(&mut self, connection: ConnectionKey) -> Result<State> {
         let instance = self.get(connection)?;
         if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
             instance.abandon().await;
@@ -299,7 +291,7 @@ impl Connections {
 
     /// Finds out which connections the session can share. A connection that was opened before the role or the database
     /// changed would skip PostgreSQL's checks, and have old defaults.
-    pub(in crate::session) async fn identify(&mut self) {
+    pub(crate) async fn identify(&mut self) {
         // The client may have come to find out why the pool is full.
         self.allow_reserve();
 

@@ -6,21 +6,21 @@
 //! A session never waits for the pool while it has a slot. If its slot is for another shard, it widens it, or returns it first.
 
 use super::Connections;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 use crate::shards::pool::Scope;
 
 impl Connections {
     /// Until the session is idle again, it may use the reserve of a full pool.
-    pub(in crate::session) fn allow_reserve(&mut self) {
+    pub(crate) fn allow_reserve(&mut self) {
         self.may_use_reserve = true;
     }
 
-    pub(in crate::session) fn has_reserve(&self) -> bool {
+    pub(crate) fn has_reserve(&self) -> bool {
         self.slot.as_ref().is_some_and(|slot| slot.scope() == Scope::Reserve)
     }
 
     /// For what every shard can answer. If possible, one that needs no other slot.
-    pub(in crate::session) fn nearest_shard(&self) -> u16 {
+    pub(crate) fn nearest_shard(&self) -> u16 {
         match self.slot.as_ref().map(crate::shards::pool::Slot::scope) {
             Some(Scope::Shard(shard)) if self.context.router.shards.topology.primary(shard).is_some() => {
                 shard
@@ -29,7 +29,7 @@ impl Connections {
         }
     }
 
-    pub(super) async fn take_slot(&mut self, mut scope: Scope) -> Result<(), QueryError> {
+    pub(super) async fn take_slot(&mut self, mut scope: Scope) -> Result<()> {
         if self.may_leave_state() || self.context.router.shards.count() == 1 {
             scope = Scope::All;
         }

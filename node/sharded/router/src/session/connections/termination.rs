@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A terminated session has this many intervals to send its error. Its client may have stopped reading.
 const LAST_INTERVALS: usize = 25;
 
-pub(in crate::session) struct Termination {
+pub(crate) struct Termination {
     /// The connections that the session holds.
     held: watch::Sender<(Arc<Context>, Vec<Weak<Incoming>>)>,
     /// `client_connection_check_interval`.
@@ -37,7 +37,7 @@ impl Termination {
         }
     }
 
-    pub(in crate::session) fn check_client_after(&self, interval: Option<Duration>) {
+    pub(crate) fn check_client_after(&self, interval: Option<Duration>) {
         *self.client_check.lock().unwrap_or_else(PoisonError::into_inner) = interval;
     }
 
@@ -54,7 +54,7 @@ impl Termination {
     }
 
     /// Runs beside the session, in its task. Cancels its statements once it is terminated, and returns if it does not end.
-    pub(in crate::session) async fn watch(&self, client: &ClientFrames) {
+    pub(crate) async fn watch(&self, client: &ClientFrames) {
         let mut held = self.held.subscribe();
         while !self.cause.initialized() {
             held.wait_for(|(_, connections)| !connections.is_empty()).await.ok();
@@ -69,7 +69,7 @@ impl Termination {
     }
 
     /// Waits until the session is terminated, and returns the error for its client.
-    pub(in crate::session) async fn found(&self) -> SqlError {
+    pub(crate) async fn found(&self) -> SqlError {
         self.cause.wait().await.clone()
     }
 
@@ -98,7 +98,7 @@ impl Termination {
 
 impl Connections {
     /// Fails if the session has been terminated. Its statements on the other shards are then canceled.
-    pub(in crate::session) async fn check_terminated(&mut self) -> Result<(), SqlError> {
+    pub(crate) async fn check_terminated(&mut self) -> Result<(), SqlError> {
         if self.all().any(|instance| instance.incoming.has_ended()) {
             Box::pin(self.termination.look()).await;
         }

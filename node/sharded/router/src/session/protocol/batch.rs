@@ -12,10 +12,10 @@ use quartet_pgwire::{Bind, Frame, Frontend, Reader};
 use super::Session;
 use super::extended::with_whole_text;
 use super::portals::{Portal, check_parameter_count};
-use crate::session::execute::batch::{Batch, Call};
-use crate::session::execute::prepared::Prepared;
-use crate::session::execute::response::Describe;
-use crate::shards::connection::QueryError;
+use crate::session::execute::commands::batch::{Batch, Call, add_to_batch, run_batch};
+use crate::session::execute::request::prepared::Prepared;
+use crate::session::execute::request::response::Describe;
+use crate::shards::connection::Result;
 
 /// These two limit the memory for a batch, and the time for planning it.
 const CALLS_MAX: usize = 1000;
@@ -25,7 +25,7 @@ const DESCRIBE_UNNAMED_PORTAL: &[u8] = b"P\0";
 
 impl Session {
     /// Runs the next messages as a batch. Returns false if they do not form one.
-    pub(super) async fn run_batch(&mut self) -> Result<bool, QueryError> {
+    pub(super) async fn run_batch(&mut self) -> Result<bool> {
         let (mut batch, frames) = self.next_batch().await;
         if batch.len() < 2 {
             return Ok(false);
@@ -34,7 +34,7 @@ impl Session {
 
         let began = Instant::now();
         let outer_reach = std::mem::take(&mut self.transaction.reach);
-        let tag = self.executor().run_batch(&mut batch).await;
+        let tag = run_batch(&mut self.requester(), &mut batch).await;
         let reach = std::mem::replace(&mut self.transaction.reach, outer_reach);
 
         let mut calls = batch.into_started();
@@ -79,7 +79,7 @@ impl Session {
             && bytes < BYTES_MAX
             && let Some((call, end)) = self.call_at(frames, &mut unnamed)
         {
-            if !self.executor().add_to_batch(&mut batch, call).await {
+            if !add_to_batch(&mut self.requester(), &mut batch, call).await {
                 break;
             }
             bytes += self.client.pending.range(frames..end).map(|frame| frame.body.len()).sum::<usize>();

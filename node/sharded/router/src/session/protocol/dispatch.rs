@@ -9,10 +9,12 @@ use quartet_plan::{Action, Statement, Step};
 use super::Session;
 use super::extended::no_statement;
 use crate::session::context::Context;
-use crate::session::execute::Execution;
-use crate::session::execute::prepared::Prepared;
-use crate::session::execute::response::Describe;
-use crate::shards::connection::QueryError;
+use crate::session::execute::commands::cancel::cancel;
+use crate::session::execute::commands::cursors::{close_all, close_cursor, fetch_cursor};
+use crate::session::execute::request::Execution;
+use crate::session::execute::request::prepared::Prepared;
+use crate::session::execute::request::response::Describe;
+use crate::shards::connection::{QueryError, Result};
 
 impl Session {
     /// Runs a statement that the client has sent, and counts it in the metrics. Returns the command tag.
@@ -21,7 +23,7 @@ impl Session {
         prepared: &Prepared,
         bind: &Bind,
         describe: Describe,
-    ) -> Result<String, QueryError> {
+    ) -> Result<String> {
         self.transaction.connections.check_terminated().await?;
         self.transaction.follow_client_check();
 
@@ -47,7 +49,7 @@ impl Session {
         prepared: &Prepared,
         bind: &Bind,
         describe: Describe,
-    ) -> Result<String, QueryError> {
+    ) -> Result<String> {
         self.check_not_failed(prepared)?;
         self.client.column_types = None;
         if describe == Describe::All && !prepared.statement.as_ref().is_some_and(Statement::returns_result) {
@@ -92,18 +94,18 @@ impl Session {
                 let is_portal = self.declares_name_of_portal(statement);
                 Box::pin(self.executor().declare(execution, is_portal)).await?
             }
-            Action::Fetch => Box::pin(self.executor().fetch_cursor(execution)).await?,
+            Action::Fetch => Box::pin(fetch_cursor(&mut self.requester(), execution)).await?,
             Action::Close => {
                 if let NodeEnum::ClosePortalStmt(close) = &statement.node
                     && self.portals.remove(&close.portalname).is_none()
                 {
-                    Box::pin(self.executor().close_cursor(&close.portalname)).await?;
+                    Box::pin(close_cursor(&mut self.requester(), &close.portalname)).await?;
                 }
                 "CLOSE CURSOR".into()
             }
             Action::CloseAll => {
                 self.portals.clear();
-                Box::pin(self.executor().close_all()).await?
+                Box::pin(close_all(&mut self.requester())).await?
             }
             Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
             Action::Deallocate(Some(name)) => return Err(no_statement(name).into()),
@@ -120,7 +122,7 @@ impl Session {
             Action::FirstShard => self.executor().run_at_home(execution).await?,
             Action::Query
                 if statement.only_cancels()
-                    && let Some(tag) = Box::pin(self.executor().cancel(execution)).await? =>
+                    && let Some(tag) = Box::pin(cancel(&mut self.requester(), execution)).await? =>
             {
                 tag
             }
@@ -189,7 +191,7 @@ impl Session {
     }
 
     /// Runs BEGIN, COMMIT, SAVEPOINT and the like. Portals end with their transaction or savepoint.
-    async fn run_step(&mut self, step: &Step, statement: &Statement) -> Result<String, QueryError> {
+    async fn run_step(&mut self, step: &Step, statement: &Statement) -> Result<String> {
         if matches!(step, Step::Commit | Step::Rollback | Step::Prepare) {
             self.portals.clear();
         }

@@ -8,9 +8,10 @@ use quartet_plan::{Action, Statement};
 
 use super::Session;
 use super::portals::no_portal;
-use crate::session::execute::prepared::Prepared;
-use crate::session::execute::response::put_columns;
-use crate::shards::connection::QueryError;
+use crate::session::execute::commands::cursors::describe_cursor;
+use crate::session::execute::request::prepared::Prepared;
+use crate::session::execute::request::response::put_columns;
+use crate::shards::connection::{QueryError, Result};
 
 /// Limits the memory of clients that never close their statements or portals.
 pub(super) const OPEN_LIMIT: usize = 10_000;
@@ -28,7 +29,7 @@ pub(super) struct Group {
 
 impl Session {
     /// Reads all messages up to Sync or Flush first, to know whether several statements form one transaction.
-    pub(super) async fn extended(&mut self, first: Frame<Frontend>) -> Result<(), QueryError> {
+    pub(super) async fn extended(&mut self, first: Frame<Frontend>) -> Result<()> {
         let mut frames = vec![first];
         let mut bytes = 0;
         // Any other message ends the group, also the data of a COPY.
@@ -72,7 +73,7 @@ impl Session {
     }
 
     /// Ends a group, and commits its transaction unless the client has begun that with BEGIN.
-    async fn sync(&mut self) -> Result<(), QueryError> {
+    async fn sync(&mut self) -> Result<()> {
         let ended = async {
             self.send_description().await?;
             self.transaction.end_implicit(&mut self.client).await
@@ -89,7 +90,7 @@ impl Session {
     }
 
     /// Runs a batch if one begins with this message. Otherwise handles only the message.
-    async fn message_or_batch(&mut self, frame: Frame<Frontend>, group: Group) -> Result<(), QueryError> {
+    async fn message_or_batch(&mut self, frame: Frame<Frontend>, group: Group) -> Result<()> {
         if group.executions > 1 && matches!(frame.tag, Frontend::Parse | Frontend::Bind) {
             self.client.pending.push_front(frame.clone());
             if Box::pin(self.run_batch()).await? {
@@ -100,7 +101,7 @@ impl Session {
         self.message(frame, group).await
     }
 
-    async fn message(&mut self, frame: Frame<Frontend>, group: Group) -> Result<(), QueryError> {
+    async fn message(&mut self, frame: Frame<Frontend>, group: Group) -> Result<()> {
         let mut body = Reader::new(frame.body.clone());
         if frame.tag == Frontend::Execute {
             return self.run_portal(body.text()?, body.u32()?, group).await;
@@ -117,7 +118,7 @@ impl Session {
                     return self.describe_statement(&name).await;
                 }
                 if self.transaction.cursors.has(&name) {
-                    return Box::pin(self.executor().describe_cursor(&name)).await;
+                    return Box::pin(describe_cursor(&mut self.requester(), &name)).await;
                 }
                 // Usually the next message is Execute, which returns the description together with the rows.
                 self.portals.get_mut(&name).ok_or_else(|| no_portal(&name))?.describe = true;
@@ -138,18 +139,12 @@ impl Session {
         }
     }
 
-    async fn parse(
-        &mut self,
-        name: String,
-        text: &str,
-        types: Vec<u32>,
-        group: Group,
-    ) -> Result<(), QueryError> {
+    async fn parse(&mut self, name: String, text: &str, types: Vec<u32>, group: Group) -> Result<()> {
         if name.is_empty() {
             self.statements.remove("");
         }
 
-        let mut statements = self.executor().read(text).await?;
+        let mut statements = self.requester().read(text).await?;
         if statements.len() > 1 {
             let why = "cannot insert multiple commands into a prepared statement";
             return Err(SqlError::new(SqlState::SYNTAX_ERROR, why).into());
@@ -168,7 +163,7 @@ impl Session {
         // The description fixes the statement's columns. A statement that is used only once is checked when it runs.
         if prepared.named || group.executions == 0 {
             Box::pin(self.description(&prepared)).await?;
-            self.executor().share_number(&mut prepared);
+            self.requester().share_number(&mut prepared);
         }
 
         self.add_statement(name, prepared)?;
@@ -176,7 +171,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) -> Result<(), QueryError> {
+    pub(super) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) -> Result<()> {
         if self.statements.len() >= OPEN_LIMIT {
             return Err(SqlError::new(
                 SqlState::CONFIGURATION_LIMIT_EXCEEDED,
@@ -198,7 +193,7 @@ impl Session {
         self.statements.get(name).cloned().ok_or_else(|| no_statement(name))
     }
 
-    async fn describe_statement(&mut self, name: &str) -> Result<(), QueryError> {
+    async fn describe_statement(&mut self, name: &str) -> Result<()> {
         let prepared = self.statement(name)?;
         if prepared.statement.as_ref().is_some_and(Statement::returns_result) {
             self.check_not_failed(&prepared)?;

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use quartet_archive::superuser::{EXTENSIONS_CHANNEL, NOW_US};
 
 use crate::session::context::Context;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 use crate::shards::{RETRY_INTERVAL, Shards};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub(super) async fn wait(context: &Context) {
 
 /// Returns when the shard's manager has made a check that began after this call. False if it makes none: the spec has
 /// no extensions, or the manager is of an earlier version.
-async fn check(shards: &Shards, shard: u16) -> Result<bool, QueryError> {
+async fn check(shards: &Shards, shard: u16) -> Result<bool> {
     let ask = format!("SET LOCAL synchronous_commit = off; NOTIFY {EXTENSIONS_CHANNEL}; SELECT {NOW_US}");
     let asked_us: Option<i64> = shards.admin("postgres", shard).await?.value(&ask).await?.parse().ok();
 

@@ -41,14 +41,15 @@ use super::client::Client;
 use super::connections::settings::locks_lost;
 use super::connections::termination::Termination;
 use super::context::Context;
-use super::execute::Executor;
-use super::execute::parts::ShardPortal;
-use super::execute::prepared::Prepared;
+use super::execute::commands::large_objects::call_function;
+use super::execute::request::prepared::Prepared;
+use super::execute::request::{Requester, ShardPortal};
+use super::execute::routing::Executor;
 use super::shared::Shared;
 use super::transaction::Transaction;
 use crate::control::interrupts::Interrupt;
 use crate::schema::guard;
-use crate::shards::connection::{QueryError, transaction_lost};
+use crate::shards::connection::{QueryError, Result, transaction_lost};
 use crate::shards::metrics::Counted;
 use crate::shards::pool::Usage;
 
@@ -135,13 +136,12 @@ async fn idle_timeout(until: Option<Instant>, is_in_transaction: bool) -> SqlErr
 
 impl Session {
     fn executor(&mut self) -> Executor<'_> {
-        Executor::new(
-            &self.context,
-            &mut self.client,
-            &mut self.transaction,
-            &mut self.temporary,
-            &mut self.shard_portals,
-        )
+        Executor::new(self.requester())
+    }
+
+    fn requester(&mut self) -> Requester<'_> {
+        let Self { context, client, transaction, temporary, shard_portals, .. } = self;
+        Requester { context, client, transaction, temporary, shard_portals, attempt: None }
     }
 
     /// Answers messages until the session ends. Returns the client if it has ended the session itself.
@@ -271,15 +271,15 @@ impl Session {
         }
     }
 
-    async fn call_function(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
-        if let Err(error) = self.executor().call_function(frame).await {
+    async fn call_function(&mut self, frame: Frame<Frontend>) -> Result<()> {
+        if let Err(error) = call_function(&mut self.requester(), frame).await {
             self.fail(error).await?;
         }
         self.ready().await
     }
 
     /// Sends an error to the client. The current transaction has then failed. Returns errors that end the session.
-    async fn fail(&mut self, error: QueryError) -> Result<(), QueryError> {
+    async fn fail(&mut self, error: QueryError) -> Result<()> {
         self.transaction.connections.check_terminated().await?;
         let home = self.context.home();
         if self.transaction.connections.settings.holds_locks && self.transaction.connections.is_lost(home) {
@@ -309,7 +309,7 @@ impl Session {
     }
 
     /// Tells the client that it can send its next request.
-    async fn ready(&mut self) -> Result<(), QueryError> {
+    async fn ready(&mut self) -> Result<()> {
         if !self.transaction.is_open() && std::mem::take(&mut self.may_lack_extensions) {
             Box::pin(extensions::wait(&self.context)).await;
         }

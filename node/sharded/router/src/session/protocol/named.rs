@@ -8,13 +8,14 @@ use quartet_pgwire::{Bind, SqlError, SqlState};
 use quartet_plan::{Action, Outline, Statement, read_part};
 
 use super::Session;
-use crate::session::execute::Execution;
-use crate::session::execute::prepared::{Description, Prepared};
-use crate::session::execute::response::without_position;
-use crate::shards::connection::QueryError;
+use crate::session::execute::commands::arguments::arguments;
+use crate::session::execute::request::Execution;
+use crate::session::execute::request::prepared::{Description, Prepared};
+use crate::session::execute::request::response::without_position;
+use crate::shards::connection::Result;
 
 impl Session {
-    pub(super) async fn prepare_named(&mut self, statement: &Statement) -> Result<String, QueryError> {
+    pub(super) async fn prepare_named(&mut self, statement: &Statement) -> Result<String> {
         let NodeEnum::PrepareStmt(prepare) = &statement.node else { return Ok(String::new()) };
         let outline = Outline::of(&statement.text);
         let query = read_part(outline.split_after(Token::As).map(|(_, query)| query))?;
@@ -28,13 +29,13 @@ impl Session {
         }
 
         let prepared = Prepared::new(Some(query), types, true);
-        self.executor().describe(&prepared).await.map_err(without_position)?;
+        self.requester().describe(&prepared).await.map_err(without_position)?;
         self.add_statement(prepare.name.clone(), prepared)?;
         Ok("PREPARE".into())
     }
 
     /// The OIDs of these types. It is 0 for `unknown`, which lets PostgreSQL infer the type.
-    async fn type_oids(&mut self, names: &[&str]) -> Result<Vec<u32>, QueryError> {
+    async fn type_oids(&mut self, names: &[&str]) -> Result<Vec<u32>> {
         let is_unknown = |name: &str| name.trim().eq_ignore_ascii_case("unknown");
         let cast = |(number, name): (usize, &&str)| {
             format!("CAST(${number} AS {}\n)", if is_unknown(name) { "text" } else { name })
@@ -43,11 +44,11 @@ impl Session {
 
         let probe =
             Prepared::new(Some(read_part(Some(&format!("SELECT {}", casts.join(", "))))?), Vec::new(), false);
-        let oids = self.executor().describe(&probe).await?.parameters.clone();
+        let oids = self.requester().describe(&probe).await?.parameters.clone();
         Ok(names.iter().zip(oids).map(|(name, oid)| if is_unknown(name) { 0 } else { oid }).collect())
     }
 
-    pub(super) async fn execute_named(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+    pub(super) async fn execute_named(&mut self, execution: Execution<'_>) -> Result<String> {
         let NodeEnum::ExecuteStmt(call) = &execution.statement.node else { return Ok(String::new()) };
         let prepared = self.named_query(call)?;
 
@@ -58,7 +59,7 @@ impl Session {
                 let why = format!("wrong number of parameters for prepared statement \"{}\"", call.name);
                 return Err(SqlError::new(SqlState::SYNTAX_ERROR, why).into());
             }
-            values = self.executor().arguments(execution, &types).await.map_err(without_position)?;
+            values = arguments(&mut self.requester(), execution, &types).await.map_err(without_position)?;
         }
 
         let bind = Bind::default().and(values).with_results(execution.bind.results.clone());
@@ -66,15 +67,15 @@ impl Session {
     }
 
     /// An EXECUTE has the columns of the statement that it runs.
-    pub(super) async fn description(&mut self, prepared: &Prepared) -> Result<Arc<Description>, QueryError> {
+    pub(super) async fn description(&mut self, prepared: &Prepared) -> Result<Arc<Description>> {
         let Some(Statement { node: NodeEnum::ExecuteStmt(call), action: Action::Execute, .. }) =
             &prepared.statement
         else {
-            return self.executor().describe(prepared).await;
+            return self.requester().describe(prepared).await;
         };
         let Ok(prepared) = self.named_query(call) else { return Ok(Arc::default()) };
 
-        let own = Box::pin(self.executor().describe(&prepared)).await?;
+        let own = Box::pin(self.requester().describe(&prepared)).await?;
         Ok(Arc::new(Description {
             parameters: Vec::new(),
             rows: own.rows.clone(),

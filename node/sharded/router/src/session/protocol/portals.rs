@@ -11,11 +11,12 @@ use quartet_plan::{Action, Command, Statement};
 
 use super::Session;
 use super::extended::{Group, OPEN_LIMIT};
-use crate::session::execute::parts::ShardPortal;
-use crate::session::execute::prepared::Prepared;
-use crate::session::execute::response::{Describe, put_columns, with_rows};
+use crate::session::execute::output::parts::send_from;
+use crate::session::execute::request::ShardPortal;
+use crate::session::execute::request::prepared::Prepared;
+use crate::session::execute::request::response::{Describe, put_columns, with_rows};
 use crate::session::transaction::Kind;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 pub(super) struct Portal {
     prepared: Arc<Prepared>,
@@ -70,7 +71,7 @@ impl Session {
     }
 
     /// Answers a Describe of a portal that was not followed by its Execute.
-    pub(super) async fn send_description(&mut self) -> Result<(), QueryError> {
+    pub(super) async fn send_description(&mut self) -> Result<()> {
         let Some(portal) = self.portals.values_mut().find(|portal| portal.describe) else { return Ok(()) };
         portal.describe = false;
         let prepared = portal.prepared.clone();
@@ -84,12 +85,7 @@ impl Session {
     }
 
     /// Answers an Execute message. `limit` is the maximum number of rows to return, or 0 for all.
-    pub(super) async fn run_portal(
-        &mut self,
-        name: String,
-        limit: u32,
-        group: Group,
-    ) -> Result<(), QueryError> {
+    pub(super) async fn run_portal(&mut self, name: String, limit: u32, group: Group) -> Result<()> {
         let describes_with_rows = self
             .portals
             .get(&name)
@@ -139,7 +135,7 @@ impl Session {
         Ok(())
     }
 
-    async fn has_rows(&mut self, name: &str, prepared: &Prepared) -> Result<bool, QueryError> {
+    async fn has_rows(&mut self, name: &str, prepared: &Prepared) -> Result<bool> {
         match self.portals.get(name).map(|portal| &portal.stage) {
             Some(Stage::Started(rest, _)) if rest.is_empty() => {
                 Ok(self.description(prepared).await?.rows.is_some())
@@ -149,29 +145,29 @@ impl Session {
     }
 
     /// Fetches the next rows from the shards. False if the portal is not open there.
-    async fn send_open(&mut self, name: &str, limit: u32) -> Result<bool, QueryError> {
+    async fn send_open(&mut self, name: &str, limit: u32) -> Result<bool> {
         let Some(portal) = self.portals.get_mut(name) else { return Ok(false) };
-        let Stage::Open(before, sources) = &mut portal.stage else { return Ok(false) };
+        let Stage::Open(before, on_shards) = &mut portal.stage else { return Ok(false) };
         self.client.out.extend_from_slice(before);
-        let mut sources = std::mem::take(sources);
+        let mut on_shards = std::mem::take(on_shards);
         portal.stage = Stage::Failed;
 
-        let rows = Box::pin(self.executor().send_from(&mut sources, limit)).await?;
-        if sources.is_empty() {
+        let rows = Box::pin(send_from(&mut self.requester(), &mut on_shards, limit)).await?;
+        if on_shards.is_empty() {
             self.client.complete(&format!("SELECT {rows}"));
         } else {
             Backend::PortalSuspended.write(&mut self.client.out);
         }
 
         if let Some(portal) = self.portals.get_mut(name) {
-            portal.stage = Stage::Open(BytesMut::new(), sources);
+            portal.stage = Stage::Open(BytesMut::new(), on_shards);
         }
         Ok(true)
     }
 
     /// Executes the portal's statement. False if that has happened before. With `in_parts`, the result stays on the shards
     /// or is buffered.
-    async fn start_portal(&mut self, name: &str, in_parts: bool) -> Result<bool, QueryError> {
+    async fn start_portal(&mut self, name: &str, in_parts: bool) -> Result<bool> {
         let Some((name, mut portal)) = self.portals.remove_entry(name) else { return Ok(false) };
         if !matches!(portal.stage, Stage::Bound) {
             self.portals.insert(name, portal);
@@ -194,8 +190,8 @@ impl Session {
             earlier_output.map(|output| std::mem::replace(&mut self.client.out, output)).unwrap_or_default();
 
         portal.stage = match (&tag, std::mem::take(&mut self.shard_portals)) {
-            (Ok(tag), sources) if sources.is_empty() => Stage::Started(rest, tag.clone()),
-            (Ok(_), sources) => Stage::Open(rest, sources),
+            (Ok(tag), on_shards) if on_shards.is_empty() => Stage::Started(rest, tag.clone()),
+            (Ok(_), on_shards) => Stage::Open(rest, on_shards),
             (Err(_), _) => {
                 // The description and the notices come before the error.
                 send_part(&mut self.client.out, &mut rest, Some(0));
@@ -207,7 +203,7 @@ impl Session {
     }
 
     /// Before a write: runs the reads that were bound earlier, because they must not see it.
-    pub(super) async fn start_bound_reads(&mut self) -> Result<(), QueryError> {
+    pub(super) async fn start_bound_reads(&mut self) -> Result<()> {
         let is_read = |statement: &Statement| statement.action == Action::Query && !statement.scan.writes;
         let bound = self.portals.iter().filter(|(_, portal)| {
             matches!(portal.stage, Stage::Bound) && portal.prepared.statement.as_ref().is_some_and(is_read)

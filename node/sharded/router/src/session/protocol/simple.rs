@@ -3,14 +3,14 @@
 use quartet_pgwire::{Backend, Bind, Delivery, Frame, Frontend, Reader, with_position};
 
 use super::Session;
-use crate::session::execute::prepared::Prepared;
-use crate::session::execute::response::Describe;
+use crate::session::execute::request::prepared::Prepared;
+use crate::session::execute::request::response::Describe;
 use crate::session::transaction::Kind;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::{QueryError, Result};
 
 impl Session {
     /// Runs a simple query. Several statements form one transaction, unless they contain transaction commands.
-    pub(super) async fn simple(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
+    pub(super) async fn simple(&mut self, frame: Frame<Frontend>) -> Result<()> {
         self.statements.remove("");
         self.portals.remove("");
 
@@ -20,11 +20,11 @@ impl Session {
         self.ready().await
     }
 
-    async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
+    async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<()> {
         let text = Reader::new(frame.body).text()?;
 
         // A text that matches one of the catalog's templates already has a plan, so it need not be parsed.
-        if let Some(prepared) = self.executor().prepare_by_template(&text).await? {
+        if let Some(prepared) = self.requester().prepare_by_template(&text).await? {
             let mut bind = Bind::default();
             // Without a backslash, no setting can make PostgreSQL see more than one statement.
             bind.delivery = if text.contains('\\') { Delivery::Whole } else { Delivery::Simple };
@@ -35,7 +35,7 @@ impl Session {
             return Ok(());
         }
 
-        let statements = self.executor().read(&text).await?;
+        let statements = self.requester().read(&text).await?;
         if statements.is_empty() {
             Backend::EmptyQueryResponse.write(&mut self.client.out);
         }

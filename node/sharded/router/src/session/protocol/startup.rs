@@ -26,7 +26,7 @@ use crate::session::shared::Shared;
 use crate::session::transaction::Transaction;
 use crate::session::transaction::timers::Timers;
 use crate::shards::RETRY_INTERVAL;
-use crate::shards::connection::{Credentials, QueryError, keep_alive};
+use crate::shards::connection::{Credentials, QueryError, Result, keep_alive};
 use crate::shards::users::Login;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -151,7 +151,7 @@ impl Applicant {
 
 impl Session {
     /// Connects to a shard, which checks the database and the options, and returns its settings.
-    async fn open(&mut self) -> Result<(), QueryError> {
+    async fn open(&mut self) -> Result<()> {
         self.enter().await?;
         if let Some(shard) = self.context.direct.filter(|shard| *shard >= self.context.router.shards.count())
         {
@@ -197,7 +197,7 @@ impl Client {
         router: &Shared,
         has_slot: bool,
         applicant: &mut Applicant,
-    ) -> Result<Option<Credentials>, QueryError> {
+    ) -> Result<Option<Credentials>> {
         let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
         let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
 
@@ -237,7 +237,7 @@ impl Client {
     }
 
     /// The parameters of the startup message. `None` after a cancel request, or if the client has gone.
-    async fn first_message(&mut self, router: &Shared) -> Result<Option<Vec<(String, String)>>, QueryError> {
+    async fn first_message(&mut self, router: &Shared) -> Result<Option<Vec<(String, String)>>> {
         loop {
             let message = self.frames.lock().await.startup_message().await;
             let Some(body) = message.map_err(QueryError::Client)? else {
@@ -291,12 +291,7 @@ impl Client {
     }
 
     /// Authenticates the client and returns its password, which the router needs for the instances.
-    async fn authenticate(
-        &mut self,
-        router: &Shared,
-        user: &str,
-        listed: bool,
-    ) -> Result<String, QueryError> {
+    async fn authenticate(&mut self, router: &Shared, user: &str, listed: bool) -> Result<String> {
         Backend::Authentication.write_with(&mut self.out, |out| {
             out.put_u32(authentication::SASL);
             put_text(out, "SCRAM-SHA-256");
@@ -330,7 +325,7 @@ impl Client {
         });
     }
 
-    async fn response(&mut self) -> Result<Bytes, QueryError> {
+    async fn response(&mut self) -> Result<Bytes> {
         self.flush().await?;
         let gone = || QueryError::Client(io::ErrorKind::UnexpectedEof.into());
         let frame = self.receive().await.map_err(QueryError::Client)?.ok_or_else(gone)?;

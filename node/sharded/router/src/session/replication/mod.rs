@@ -11,7 +11,7 @@ use quartet_pgwire::{Backend, Frame, Frontend, Reader, SqlError, SqlState, Trans
 
 use super::client::{Client, FLUSH_BYTES};
 use super::context::Context;
-use crate::shards::connection::{Credentials, QueryError, ServerConnection};
+use crate::shards::connection::{Credentials, QueryError, Result, ServerConnection};
 use crate::shards::rights;
 use sql::LastQuery;
 
@@ -26,7 +26,7 @@ pub(super) async fn serve(
     context: &Context,
     client: &mut Client,
     mut primary: ServerConnection,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     client.report(&primary.parameters);
     Backend::KeyData.write_with(&mut client.out, |out| {
         out.put_u32(context.handle.key.0);
@@ -71,12 +71,7 @@ struct Relay {
 
 impl Relay {
     /// Succeeds if the query may be sent to the primary.
-    async fn admit(
-        &mut self,
-        context: &Context,
-        primary: &mut ServerConnection,
-        text: &str,
-    ) -> Result<(), QueryError> {
+    async fn admit(&mut self, context: &Context, primary: &mut ServerConnection, text: &str) -> Result<()> {
         if let Some((name, command)) = command::parse(text)? {
             slots::admit(&context.router.shards, &primary.target, &context.database, &name, command).await?;
         }
@@ -99,7 +94,7 @@ impl Relay {
 }
 
 /// Checks that the client may read a change stream, and connects to the primary.
-pub(super) async fn connect(context: &Context) -> Result<ServerConnection, QueryError> {
+pub(super) async fn connect(context: &Context) -> Result<ServerConnection> {
     let shards = &context.router.shards;
     let mut login = context.credentials.clone();
     if !shards.users.access(&login.user)?.is_some_and(|rights| rights.replication) {

@@ -11,7 +11,7 @@ use quartet_pgwire::{SqlError, SqlState};
 
 use super::command::SlotCommand;
 use crate::shards::Shards;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 use crate::shards::topology::Target;
 
 const ROLE: &str = "\"replication:slots\"";
@@ -39,7 +39,7 @@ pub(super) async fn admit(
     database: &str,
     name: &str,
     command: SlotCommand,
-) -> Result<(), QueryError> {
+) -> Result<()> {
     let slot = inspect(shards, primary, database, name, command).await?;
     if slot.is_temporary || command == (SlotCommand::Create { temporary: true }) {
         return Ok(());
@@ -98,7 +98,7 @@ async fn inspect(
     database: &str,
     name: &str,
     command: SlotCommand,
-) -> Result<Slot, QueryError> {
+) -> Result<Slot> {
     let sql = format!(
         "SELECT system_identifier || '-' || left(pg_walfile_name(pg_current_wal_lsn()), 8), pg_current_wal_lsn(), \
          database, active, temporary, (SELECT count(*) >= {SLOTS_MAX} FROM pg_replication_slots WHERE slot_name !~ '^quartet_') \

@@ -7,7 +7,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::Action;
 
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{QueryError, Result, ServerConnection};
 
 /// A shard trusts a text that begins so, because routers pass on no such statement of a client.
 const ROUTERS_PREFIX: &str = "SET LOCAL quartet.";
@@ -27,7 +27,7 @@ impl LastQuery {
         primary: &mut ServerConnection,
         text: &str,
         is_idle: bool,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         if text.starts_with(ROUTERS_PREFIX) {
             return Err(SqlError::unsupported("only routers can change Quartet's settings", "").into());
         }
@@ -70,7 +70,7 @@ fn allow_guard(schema: &str, table: &str) -> String {
 }
 
 /// After an error of PostgreSQL, the client's own query gets one, too.
-fn unless_refused<T: Default>(result: Result<T, QueryError>) -> Result<T, QueryError> {
+fn unless_refused<T: Default>(result: Result<T>) -> Result<T> {
     match result {
         Err(QueryError::Postgres(_)) => Ok(T::default()),
         other => other,

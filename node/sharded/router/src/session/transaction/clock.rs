@@ -9,7 +9,7 @@ use postgres_protocol::escape::escape_literal;
 
 use super::{Kind, Transaction};
 use crate::session::connections::ConnectionKey;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 const FIRST_STATEMENT_WAIT: Duration = Duration::from_millis(10);
 /// Proves that the router has set the time, because the request begins with that. A replica may lack the function.
@@ -18,7 +18,7 @@ const CONFIRM_TIME: &str = "DO $$ BEGIN IF pg_catalog.to_regproc('quartet.confir
 
 impl Transaction {
     /// When [`Self::start_clock`] is due, if the transaction has no time yet.
-    pub(in crate::session) fn clock_due(&self) -> Option<Instant> {
+    pub(crate) fn clock_due(&self) -> Option<Instant> {
         let open = self
             .open
             .as_ref()
@@ -27,7 +27,7 @@ impl Transaction {
     }
 
     /// Begins the transaction on a shard, whose time then counts. It takes no snapshot.
-    pub(in crate::session) async fn start_clock(&mut self) -> Result<(), QueryError> {
+    pub(crate) async fn start_clock(&mut self) -> Result<()> {
         self.open.iter_mut().for_each(|open| open.untimed_since = None);
         let connection = self.any_participant().await?;
         // Sends a BEGIN that is still queued.
@@ -37,7 +37,7 @@ impl Transaction {
     }
 
     /// A session that has only one shard need not wait for its first statement.
-    pub(super) async fn start_only_clock(&mut self) -> Result<(), QueryError> {
+    pub(super) async fn start_only_clock(&mut self) -> Result<()> {
         if self.clock_due().is_some()
             && (self.context.direct.is_some() || self.context.router.shards.count() == 1)
         {
@@ -47,12 +47,12 @@ impl Transaction {
     }
 
     /// Whether a statement of the open transaction has used a shard.
-    pub(in crate::session) fn has_used_shard(&self) -> bool {
+    pub(crate) fn has_used_shard(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.clock.is_some())
     }
 
     /// Sets `quartet.now` on those of these connections that do not have the time of the transaction.
-    pub(super) async fn share_time(&mut self, connections: &[ConnectionKey]) -> Result<(), QueryError> {
+    pub(super) async fn share_time(&mut self, connections: &[ConnectionKey]) -> Result<()> {
         for connection in connections {
             let mut participants = self.open.iter().flat_map(|open| &open.participants);
             if self.has_own_time(*connection)
@@ -74,7 +74,7 @@ impl Transaction {
     }
 
     /// The time at which the transaction began, in the format of ISO 8601. Empty before the first statement.
-    pub(in crate::session) async fn transaction_time(&mut self) -> Result<String, QueryError> {
+    pub(crate) async fn transaction_time(&mut self) -> Result<String> {
         let Some((clock, time)) = self.open.as_mut().and_then(|open| open.clock.as_mut()) else {
             return Ok(String::new());
         };
@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.
-    pub(in crate::session) fn has_own_time(&self, connection: ConnectionKey) -> bool {
+    pub(crate) fn has_own_time(&self, connection: ConnectionKey) -> bool {
         self.open.as_ref().and_then(|open| open.clock.as_ref()).is_none_or(|(clock, _)| *clock == connection)
     }
 }

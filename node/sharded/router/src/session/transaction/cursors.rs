@@ -5,52 +5,52 @@ use std::collections::HashMap;
 const CURSORS_MAX: usize = 10_000;
 
 #[derive(Default)]
-pub(in crate::session) struct Cursors {
+pub(crate) struct Cursors {
     open: HashMap<String, Cursor>,
 }
 
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent options")]
-pub(in crate::session) struct Cursor {
-    pub(in crate::session) name: String,
-    pub(in crate::session) shards: Vec<u16>,
+pub(crate) struct Cursor {
+    pub(crate) name: String,
+    pub(crate) shards: Vec<u16>,
     /// Those before it have no more rows.
-    pub(in crate::session) position: usize,
-    pub(in crate::session) binary: bool,
-    pub(in crate::session) scroll: bool,
-    pub(in crate::session) hold: bool,
+    pub(crate) position: usize,
+    pub(crate) binary: bool,
+    pub(crate) scroll: bool,
+    pub(crate) hold: bool,
     /// It may read the time of the transaction.
-    pub(in crate::session) timed: bool,
+    pub(crate) timed: bool,
     /// Its rows may show the guards.
-    pub(in crate::session) reads_catalog: bool,
+    pub(crate) reads_catalog: bool,
     /// The session's counter when it was declared. `None` after its transaction has committed.
-    pub(in crate::session) number: Option<u64>,
+    pub(crate) number: Option<u64>,
     /// A FETCH over several shards has failed, and rows may be lost.
-    pub(in crate::session) failed: bool,
+    pub(crate) failed: bool,
 }
 
 impl Cursors {
-    pub(in crate::session) fn get(&self, name: &str) -> Option<&Cursor> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Cursor> {
         self.open.get(name)
     }
 
-    pub(in crate::session) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.open.keys().cloned().collect()
     }
 
-    pub(in crate::session) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.open.len() >= CURSORS_MAX
     }
 
-    pub(in crate::session) fn insert(&mut self, name: String, cursor: Cursor) {
+    pub(crate) fn insert(&mut self, name: String, cursor: Cursor) {
         self.open.insert(name, cursor);
     }
 
-    pub(in crate::session) fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         self.open.remove(name);
     }
 
-    pub(in crate::session) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.open.contains_key(name)
     }
 

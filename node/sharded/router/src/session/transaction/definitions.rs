@@ -10,7 +10,7 @@ use quartet_plan::catalog::{Catalog, Oids, Placements};
 use super::Transaction;
 use crate::schema::guard::{Bookmarked, Reading};
 use crate::session::connections::ConnectionKey;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 /// A savepoint keeps a copy.
 #[derive(Clone, Default)]
@@ -22,17 +22,17 @@ pub(super) struct Definitions {
 }
 
 impl Transaction {
-    pub(in crate::session) fn has_definitions(&self) -> bool {
+    pub(crate) fn has_definitions(&self) -> bool {
         self.definitions().is_some()
     }
 
     /// With several shards, for the checks of DDL. It may lack the shards' OIDs.
-    pub(in crate::session) fn last_catalog(&self) -> Option<Arc<Catalog>> {
+    pub(crate) fn last_catalog(&self) -> Option<Arc<Catalog>> {
         self.definitions()?.catalog.clone()
     }
 
     /// For a statement of a transaction that [has definitions](Self::has_definitions).
-    pub(in crate::session) async fn uncommitted_catalog(&mut self) -> Result<Arc<Catalog>, QueryError> {
+    pub(crate) async fn uncommitted_catalog(&mut self) -> Result<Arc<Catalog>> {
         let catalog = if let Some(catalog) = self.last_catalog() {
             catalog
         } else {
@@ -49,7 +49,7 @@ impl Transaction {
     }
 
     /// Only the transaction's own connections show both its definitions and those that others have committed.
-    pub(in crate::session) async fn read_definitions(&mut self) -> Result<Vec<Reading>, QueryError> {
+    pub(crate) async fn read_definitions(&mut self) -> Result<Vec<Reading>> {
         let earlier = self.earlier_snapshots().await?;
         let connections: Vec<_> =
             (0..self.context.router.shards.count()).map(ConnectionKey::primary).collect();
@@ -61,18 +61,14 @@ impl Transaction {
     }
 
     /// Those from which the next reading continues.
-    pub(in crate::session) async fn earlier_snapshots(&self) -> Result<Vec<Arc<Bookmarked>>, QueryError> {
+    pub(crate) async fn earlier_snapshots(&self) -> Result<Vec<Arc<Bookmarked>>> {
         match self.definitions().filter(|definitions| !definitions.shards.is_empty()) {
             Some(definitions) => Ok(definitions.shards.clone()),
             None => Box::pin(self.context.router.catalogs.bookmarked(&self.context.database)).await,
         }
     }
 
-    pub(in crate::session) fn note_definition(
-        &mut self,
-        after: Catalog,
-        readings: Vec<Reading>,
-    ) -> Arc<Catalog> {
+    pub(crate) fn note_definition(&mut self, after: Catalog, readings: Vec<Reading>) -> Arc<Catalog> {
         let catalog = Arc::new(after);
         if let Some(open) = &mut self.open {
             let shards = readings.into_iter().map(|reading| reading.whole).collect();
@@ -82,7 +78,7 @@ impl Transaction {
     }
 
     /// With one shard, after a statement: any code may have run DDL.
-    pub(in crate::session) async fn follow_definitions(&mut self) {
+    pub(crate) async fn follow_definitions(&mut self) {
         if self.is_single_statement() || !self.take_defined() {
             return;
         }
@@ -94,7 +90,7 @@ impl Transaction {
 
     /// A connection discards its plans when this number changes. From its first DDL on, a transaction has its own, so it
     /// gets no plans of other sessions. It keeps those that it makes, as on one server: ours take longer than the DDL.
-    pub(in crate::session) fn plans_epoch(&mut self, catalog: &Catalog) -> u64 {
+    pub(crate) fn plans_epoch(&mut self, catalog: &Catalog) -> u64 {
         match self.open.as_mut().filter(|open| open.definitions.is_some()) {
             Some(open) => *open.plans_epoch.get_or_insert_with(|| uuid::Uuid::new_v4().as_u64_pair().1),
             None => catalog.snapshot.fingerprint,

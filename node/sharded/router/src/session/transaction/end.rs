@@ -7,18 +7,18 @@ use super::{Kind, Open, Transaction};
 use crate::commit::{Committer, commit_draws};
 use crate::schema::catalogs::renew_version;
 use crate::session::client::Client;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 
 impl Transaction {
     /// At Sync, or the end of a Query or FunctionCall: commits a transaction that the client has not started with BEGIN.
-    pub(in crate::session) async fn end_implicit(&mut self, client: &mut Client) -> Result<(), QueryError> {
+    pub(crate) async fn end_implicit(&mut self, client: &mut Client) -> Result<()> {
         match &self.open {
             Some(transaction) if transaction.kind != Kind::Block => Box::pin(self.commit(client)).await,
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn commit(&mut self, client: &mut Client) -> Result<(), QueryError> {
+    pub(super) async fn commit(&mut self, client: &mut Client) -> Result<()> {
         let Some(transaction) = &self.open else { return Ok(()) };
         let used = transaction.connections(|participant| participant.is_used);
         for connection in &used {
@@ -54,7 +54,7 @@ impl Transaction {
         outcome
     }
 
-    pub(in crate::session) async fn roll_back(&mut self, client: &mut Client) {
+    pub(crate) async fn roll_back(&mut self, client: &mut Client) {
         self.end(client, "ROLLBACK").await;
     }
 
@@ -98,7 +98,7 @@ impl Open {
         &self,
         committer: Committer<'_>,
         mut instances: &mut [&mut ServerConnection],
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         let changes_only_rows = self.changes.is_empty() && self.definitions.is_none();
         for instance in instances.iter_mut() {
             instance.notices.clear();
@@ -113,7 +113,7 @@ impl Open {
             Box::pin(renew_version(instances)).await?;
         }
 
-        // See `execute/draw.rs`.
+        // See `execute/strategies/serial_insert.rs`.
         let is_serializable = self.isolation == Isolation::Serializable;
         let has_only_drawn = self.participants.iter().any(|participant| participant.has_only_drawn);
         if has_only_drawn && changes_only_rows && !is_serializable && instances.len() > 1 {

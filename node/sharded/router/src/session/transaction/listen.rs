@@ -9,12 +9,12 @@ use quartet_plan::Statement;
 
 use super::{Kind, Transaction};
 use crate::background::notifications::{Inbox, Subscription};
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 const CHANNELS_MAX: usize = 10_000;
 
 #[derive(Default)]
-pub(in crate::session) struct Listening {
+pub(crate) struct Listening {
     channels: HashMap<String, Arc<Subscription>>,
     /// The changes of the open transaction, each with the session's counter.
     changes: Vec<(u64, Change)>,
@@ -30,7 +30,7 @@ enum Change {
 
 impl Listening {
     /// Waits for notifications. Only outside of a transaction.
-    pub(in crate::session) async fn next(&self) -> Result<Vec<Frame>, SqlError> {
+    pub(crate) async fn next(&self) -> Result<Vec<Frame>, SqlError> {
         let Some(inbox) = &self.inbox else { return std::future::pending().await };
         let waiting = inbox.take().await?.into_iter();
         Ok(waiting
@@ -65,7 +65,7 @@ impl Listening {
 }
 
 impl Transaction {
-    pub(in crate::session) async fn listen(&mut self, statement: &Statement) -> Result<String, QueryError> {
+    pub(crate) async fn listen(&mut self, statement: &Statement) -> Result<String> {
         self.begin(Kind::Statement);
         if self.listening.channels.len() + self.listening.changes.len() >= CHANNELS_MAX
             && matches!(statement.node, NodeEnum::ListenStmt(_))

@@ -44,11 +44,11 @@ use super::client::Client;
 use super::connections::settings::Changes;
 use super::connections::{ConnectionKey, Connections, RunOn};
 use super::context::Context;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 use crate::shards::metrics::Reach;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Started by the client with BEGIN.
     Block,
     /// The statements of one Query message.
@@ -62,7 +62,7 @@ pub(super) enum Kind {
 }
 
 /// The state that begins, ends or is rolled back with a session's transactions.
-pub(super) struct Transaction {
+pub(crate) struct Transaction {
     context: Arc<Context>,
     pub(super) connections: Connections,
     pub(super) cursors: Cursors,
@@ -160,7 +160,7 @@ impl Transaction {
         }
     }
 
-    pub(super) async fn discard_all(&mut self, client: &mut Client) -> Result<(), QueryError> {
+    pub(super) async fn discard_all(&mut self, client: &mut Client) -> Result<()> {
         if self.open.is_some() {
             let why = "DISCARD ALL cannot run inside a transaction block";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, why).into());
@@ -172,7 +172,7 @@ impl Transaction {
     }
 
     /// Commits a transaction that the router has begun for one statement.
-    pub(super) async fn end_statement(&mut self, client: &mut Client) -> Result<(), QueryError> {
+    pub(super) async fn end_statement(&mut self, client: &mut Client) -> Result<()> {
         if self.is_single_statement() { Box::pin(self.commit(client)).await } else { Ok(()) }
     }
 
@@ -211,7 +211,7 @@ impl Transaction {
         client: &mut Client,
         step: &Step,
         statement: &Statement,
-    ) -> Result<String, QueryError> {
+    ) -> Result<String> {
         let in_block = self.open.as_ref().is_some_and(|open| open.kind == Kind::Block);
         let tag = match step {
             Step::Begin => {
@@ -281,7 +281,7 @@ impl Transaction {
     }
 
     /// The BEGIN of a transaction with the options of the open one.
-    async fn next_in_chain(&mut self) -> Result<String, QueryError> {
+    async fn next_in_chain(&mut self) -> Result<String> {
         let Some(open) = self.open.as_ref().filter(|open| open.kind == Kind::Block) else {
             let why = "AND CHAIN can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
@@ -310,7 +310,7 @@ impl Transaction {
         }
     }
 
-    async fn begin_block(&mut self, sql: &str) -> Result<(), QueryError> {
+    async fn begin_block(&mut self, sql: &str) -> Result<()> {
         let is_new = self
             .open
             .as_ref()

@@ -15,13 +15,13 @@ use quartet_plan::Statement;
 
 use super::{Kind, Open, Repeated, Transaction};
 use crate::session::connections::{ConnectionKey, RunOn};
-use crate::shards::connection::{QueryError, ServerConnection, on_each, transaction_lost};
+use crate::shards::connection::{Result, ServerConnection, on_each, transaction_lost};
 use crate::shards::pool::Scope;
 
 const ISOLATION: &str = "SHOW transaction_isolation";
 
 pub(super) struct Participant {
-    pub(in crate::session) connection: ConnectionKey,
+    pub(crate) connection: ConnectionKey,
     /// It has run a statement, not only settings.
     pub(super) is_used: bool,
     /// Its statements have only drawn values of sequences for other shards.
@@ -71,21 +71,27 @@ pub(super) struct KnownBegin {
 
 /// What a statement needs from its transaction.
 #[derive(Clone, Copy)]
-pub(in crate::session) struct Needs {
+pub(crate) struct Needs {
     /// False for LOCK, so that the snapshot can be taken after it.
-    pub(in crate::session) snapshot: bool,
+    pub(crate) snapshot: bool,
     /// The statement may read `now()` or the like.
-    pub(in crate::session) time: bool,
+    pub(crate) time: bool,
+}
+
+impl Needs {
+    /// LOCK and SET TRANSACTION may follow.
+    pub(crate) const NOTHING: Self = Self { snapshot: false, time: false };
+    pub(crate) const SNAPSHOT: Self = Self { snapshot: true, time: false };
 }
 
 impl Transaction {
     /// Returns a connection to each shard, inside the transaction if there is one.
-    pub(in crate::session) async fn enter(
+    pub(crate) async fn enter(
         &mut self,
         shards: &[u16],
         run_on: RunOn,
         needs: Needs,
-    ) -> Result<Vec<ConnectionKey>, QueryError> {
+    ) -> Result<Vec<ConnectionKey>> {
         let connections = match (&self.open, shards) {
             (None, [shard]) => vec![self.connections.connection(*shard, run_on).await?],
             _ => self.join(shards, run_on).await?,
@@ -116,7 +122,7 @@ impl Transaction {
     }
 
     /// The first participant. One joins if there is none.
-    pub(in crate::session) async fn any_participant(&mut self) -> Result<ConnectionKey, QueryError> {
+    pub(crate) async fn any_participant(&mut self) -> Result<ConnectionKey> {
         let first = self.open.as_ref().and_then(|open| open.participants.first());
         let shard = first.map_or(self.context.any_shard(), |participant| participant.connection.shard);
         Ok(self.join(&[shard], RunOn::Primary).await?[0])
@@ -130,7 +136,7 @@ impl Transaction {
     }
 
     /// The lowest shard on which the transaction has used one of these relations.
-    pub(in crate::session) fn first_shard_with(&self, relations: &[String]) -> Option<u16> {
+    pub(crate) fn first_shard_with(&self, relations: &[String]) -> Option<u16> {
         let participants = self.open.iter().flat_map(|open| &open.participants);
         let users = participants
             .filter(|participant| relations.iter().any(|name| participant.relations.contains(name)));
@@ -138,18 +144,18 @@ impl Transaction {
     }
 
     /// Whether the transaction has used all relations of the statement on this shard.
-    pub(in crate::session) fn has_used(&self, shard: u16, statement: &Statement) -> bool {
+    pub(crate) fn has_used(&self, shard: u16, statement: &Statement) -> bool {
         self.participant(shard).is_some_and(|participant| {
             statement.scan.relations.iter().all(|(_, name)| participant.relations.contains(name))
         })
     }
 
     /// Whether shard 0 has at most drawn values of sequences.
-    pub(in crate::session) fn has_at_most_drawn(&self) -> bool {
+    pub(crate) fn has_at_most_drawn(&self) -> bool {
         self.participant(0).is_none_or(|home| !home.is_used || home.has_only_drawn)
     }
 
-    pub(in crate::session) fn note_only_draws(&mut self) {
+    pub(crate) fn note_only_draws(&mut self) {
         for participant in self.open.iter_mut().flat_map(|open| &mut open.participants) {
             participant.has_only_drawn = participant.connection.shard == 0;
         }
@@ -160,26 +166,22 @@ impl Transaction {
     }
 
     /// Records a statement that fixes the options of its transaction, such as the isolation level.
-    pub(in crate::session) fn note_query(&mut self) {
+    pub(crate) fn note_query(&mut self) {
         self.open.iter_mut().for_each(|transaction| transaction.has_queried = true);
     }
 
     /// A participant that knows whether the options of the transaction can still be changed.
-    pub(super) async fn for_options(&mut self) -> Result<ConnectionKey, QueryError> {
+    pub(super) async fn for_options(&mut self) -> Result<ConnectionKey> {
         let first = self.any_participant().await?;
         if self.open.as_ref().is_some_and(|transaction| transaction.has_queried) {
-            self.enter(&[first.shard], RunOn::Primary, Needs { snapshot: true, time: false }).await?;
+            self.enter(&[first.shard], RunOn::Primary, Needs::SNAPSHOT).await?;
             self.connections.get(first)?.queue("SELECT")?;
         }
         Ok(first)
     }
 
-    /// Returns a connection to each shard. New shards join at the same time. `access` counts only outside of a transaction.
-    pub(super) async fn join(
-        &mut self,
-        shards: &[u16],
-        run_on: RunOn,
-    ) -> Result<Vec<ConnectionKey>, QueryError> {
+    /// Returns a connection to each shard. New shards join at the same time. `run_on` counts only outside of a transaction.
+    pub(super) async fn join(&mut self, shards: &[u16], run_on: RunOn) -> Result<Vec<ConnectionKey>> {
         self.context.handle.interrupts.check()?;
         let (run_on, is_read) = match self.open.as_ref().map(|open| open.kind) {
             None => (run_on, false),
@@ -220,7 +222,7 @@ impl Transaction {
     }
 
     /// Makes the connections participants, with the transaction's savepoints and settings.
-    async fn begin_on(&mut self, connections: &[ConnectionKey]) -> Result<(), QueryError> {
+    async fn begin_on(&mut self, connections: &[ConnectionKey]) -> Result<()> {
         let keep_open = self.may_limit_idle_time();
         let Some(transaction) = &mut self.open else { return Ok(()) };
         let epoch = self.connections.settings.epoch();
@@ -270,7 +272,7 @@ impl Transaction {
     }
 
     /// Runs a statement that has changed the transaction on one shard on the others, too, and on those that join later.
-    pub(super) async fn repeat(&mut self, sql: &str, done: ConnectionKey) -> Result<(), QueryError> {
+    pub(super) async fn repeat(&mut self, sql: &str, done: ConnectionKey) -> Result<()> {
         self.on_participants(sql, Some(done)).await?;
         let Some(transaction) = &mut self.open else { return Ok(()) };
         if transaction.steps.last().is_none_or(|last| last.sql != sql) {
@@ -286,11 +288,7 @@ impl Transaction {
     }
 
     /// Runs a statement on the participants, all at the same time.
-    pub(super) async fn on_participants(
-        &mut self,
-        sql: &str,
-        except: Option<ConnectionKey>,
-    ) -> Result<(), QueryError> {
+    pub(super) async fn on_participants(&mut self, sql: &str, except: Option<ConnectionKey>) -> Result<()> {
         let participants =
             self.open.iter().flat_map(|open| &open.participants).map(|participant| participant.connection);
         let connections: Vec<_> = participants.filter(|connection| Some(*connection) != except).collect();
@@ -298,12 +296,8 @@ impl Transaction {
     }
 
     /// Like [`Self::enter`], for a statement that may need other shards afterwards.
-    pub(in crate::session) async fn enter_for_more(
-        &mut self,
-        shards: &[u16],
-        time: bool,
-    ) -> Result<Vec<ConnectionKey>, QueryError> {
-        self.enter(shards, RunOn::Primary, Needs { snapshot: false, time: false }).await?;
+    pub(crate) async fn enter_for_more(&mut self, shards: &[u16], time: bool) -> Result<Vec<ConnectionKey>> {
+        self.enter(shards, RunOn::Primary, Needs::NOTHING).await?;
 
         let needs = Needs { snapshot: true, time };
         let has_one_snapshot = |open: &Open| open.isolation != Isolation::ReadCommitted;
@@ -315,10 +309,10 @@ impl Transaction {
     }
 
     /// A connection for what every shard can answer. In a transaction, it is the one whose time counts.
-    pub(in crate::session) async fn nearest(&mut self) -> Result<ConnectionKey, QueryError> {
+    pub(crate) async fn nearest(&mut self) -> Result<ConnectionKey> {
         let clock = self.open.as_ref().and_then(|open| open.clock.as_ref());
         let shard = clock.map_or(self.context.any_shard(), |(connection, _)| connection.shard);
-        Ok(self.enter(&[shard], RunOn::Primary, Needs { snapshot: true, time: false }).await?[0])
+        Ok(self.enter(&[shard], RunOn::Primary, Needs::SNAPSHOT).await?[0])
     }
 }
 

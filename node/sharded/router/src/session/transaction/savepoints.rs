@@ -4,7 +4,7 @@ use quartet_pgwire::{SqlError, SqlState};
 
 use super::{Open, Repeated, Savepoint, Transaction};
 use crate::session::client::Client;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 impl Transaction {
     /// Records a savepoint that the participants have made with `sql`.
@@ -21,7 +21,7 @@ impl Transaction {
         }
     }
 
-    pub(super) async fn roll_back_to(&mut self, client: &mut Client, name: &str) -> Result<(), QueryError> {
+    pub(super) async fn roll_back_to(&mut self, client: &mut Client, name: &str) -> Result<()> {
         let Some(transaction) = &mut self.open else { return Ok(()) };
         let at = transaction.savepoint(name)?;
         transaction.steps.truncate(at + 1);

@@ -11,17 +11,17 @@ use super::timers::Timers;
 use crate::session::client::Client;
 use crate::session::connections::settings::{Changes, NAMES_MAX, check_parameters, custom_settings, set_sql};
 use crate::session::connections::{ConnectionKey, RunOn};
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 use crate::shards::pool::SettingValues as Values;
 
 impl Transaction {
     /// Runs SET, RESET or SET CONSTRAINTS.
-    pub(in crate::session) async fn set(
+    pub(crate) async fn set(
         &mut self,
         client: &mut Client,
         statement: &Statement,
         name: Option<&String>,
-    ) -> Result<String, QueryError> {
+    ) -> Result<String> {
         self.connections.settings.note_change();
         let connection = match &self.open {
             None => self.connections.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?,
@@ -69,7 +69,7 @@ impl Transaction {
 
     /// Before a statement that may run stored code. If that may change the session, notes where to look afterwards, also
     /// if it fails.
-    pub(in crate::session) fn before_code(
+    pub(crate) fn before_code(
         &mut self,
         connections: &[ConnectionKey],
         statement: &Statement,
@@ -96,7 +96,7 @@ impl Transaction {
         self.note_effects(connections, statement, bind, catalog, effects);
     }
 
-    pub(in crate::session) fn note_effects(
+    pub(crate) fn note_effects(
         &mut self,
         connections: &[ConnectionKey],
         statement: &Statement,
@@ -136,11 +136,11 @@ impl Transaction {
     }
 
     /// Before code that may change settings on several shards: their values, if they must be told from changed ones.
-    pub(in crate::session) async fn settings_before(
+    pub(crate) async fn settings_before(
         &mut self,
         connections: &[ConnectionKey],
         effects: Effects,
-    ) -> Result<Values, QueryError> {
+    ) -> Result<Values> {
         match (&self.open, connections) {
             (Some(transaction), [first, _, ..])
                 if effects.changes_session() && !transaction.is_single_statement() =>
@@ -153,20 +153,20 @@ impl Transaction {
     }
 
     /// After code that may have changed settings: gives the transaction's other shards the settings of this one.
-    pub(in crate::session) async fn share_settings(
+    pub(crate) async fn share_settings(
         &mut self,
         client: &mut Client,
         connection: ConnectionKey,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         self.share_changes(client, &[connection], &Values::new()).await
     }
 
     /// Like [`Self::share_settings`], for a statement that goes on to other shards afterwards.
-    pub(in crate::session) async fn pass_on_settings(
+    pub(crate) async fn pass_on_settings(
         &mut self,
         client: &mut Client,
         connection: ConnectionKey,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         self.share_settings(client, connection).await?;
 
         // That does nothing for a transaction that ends with its statement.
@@ -179,12 +179,12 @@ impl Transaction {
     }
 
     /// Gives all shards of the transaction what has changed on any of these. The last change counts.
-    pub(in crate::session) async fn share_changes(
+    pub(crate) async fn share_changes(
         &mut self,
         client: &mut Client,
         connections: &[ConnectionKey],
         before: &Values,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         let Some(transaction) = &self.open else { return Ok(()) };
         let mut changed = Values::new();
         for connection in
@@ -213,11 +213,11 @@ impl Transaction {
     }
 
     /// After a statement that may have continued earlier code.
-    pub(in crate::session) async fn share_settings_of_code(
+    pub(crate) async fn share_settings_of_code(
         &mut self,
         client: &mut Client,
         connection: ConnectionKey,
-    ) -> Result<(), QueryError> {
+    ) -> Result<()> {
         if self.open.as_ref().is_some_and(|open| open.changes.effects.changes_session()) {
             self.connections.settings.note_change();
             self.share_settings(client, connection).await?;

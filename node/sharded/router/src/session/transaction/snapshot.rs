@@ -6,19 +6,19 @@ use super::Transaction;
 use super::participants::{Isolation, Needs};
 use crate::commit::gate::Gate;
 use crate::session::connections::RunOn;
-use crate::shards::connection::{QueryError, lock_on_each, on_each};
+use crate::shards::connection::{Result, lock_on_each, on_each};
 
 impl Transaction {
     /// Gives all requests of a transaction with one query the same snapshot, which [`Self::enter`] then takes.
     ///
     /// As in PostgreSQL, the locks come first: an earlier snapshot would find a table empty that was rewritten meanwhile.
-    pub(in crate::session) async fn lock_for_snapshot(
+    pub(crate) async fn lock_for_snapshot(
         &mut self,
         shards: &[u16],
         run_on: RunOn,
         tables: &str,
-    ) -> Result<(), QueryError> {
-        let connections = self.enter(shards, run_on, Needs { snapshot: false, time: false }).await?;
+    ) -> Result<()> {
+        let connections = self.enter(shards, run_on, Needs::NOTHING).await?;
 
         let mut level = "";
         if let Some(transaction) =
@@ -35,7 +35,7 @@ impl Transaction {
     }
 
     /// For REPEATABLE READ and SERIALIZABLE: takes the snapshot on all shards at once, because any may be used later.
-    pub(super) async fn take_snapshot(&mut self) -> Result<(), QueryError> {
+    pub(super) async fn take_snapshot(&mut self) -> Result<()> {
         let router = self.context.router.clone();
         let shards = router.shards.count();
         let is_due = self

@@ -10,11 +10,11 @@ use crate::session::connections::ConnectionKey;
 use crate::shards::topology::Role;
 
 impl Transaction {
-    pub(in crate::session) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    pub(in crate::session) fn status(&self) -> TransactionStatus {
+    pub(crate) fn status(&self) -> TransactionStatus {
         match &self.open {
             Some(open) if open.failed => TransactionStatus::Failed,
             Some(_) => TransactionStatus::Open,
@@ -22,7 +22,7 @@ impl Transaction {
         }
     }
 
-    pub(in crate::session) fn check_usable(&self) -> Result<(), SqlError> {
+    pub(crate) fn check_usable(&self) -> Result<(), SqlError> {
         if !self.open.as_ref().is_some_and(|transaction| transaction.failed) {
             return Ok(());
         }
@@ -33,23 +33,23 @@ impl Transaction {
     }
 
     /// PostgreSQL does not count a pipeline as a transaction block, although it is one on the shards.
-    pub(in crate::session) fn is_pipeline(&self) -> bool {
+    pub(crate) fn is_pipeline(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.kind == Kind::Pipeline)
     }
 
-    pub(in crate::session) fn is_single_statement(&self) -> bool {
+    pub(crate) fn is_single_statement(&self) -> bool {
         self.open.as_ref().is_some_and(Open::is_single_statement)
     }
 
-    pub(in crate::session) fn has_snapshot(&self) -> bool {
+    pub(crate) fn has_snapshot(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.has_snapshot)
     }
 
-    pub(in crate::session) fn first_participant(&self) -> Option<ConnectionKey> {
+    pub(crate) fn first_participant(&self) -> Option<ConnectionKey> {
         Some(self.open.as_ref()?.participants.first()?.connection)
     }
 
-    pub(in crate::session) fn uses_replica(&self) -> bool {
+    pub(crate) fn uses_replica(&self) -> bool {
         self.open
             .iter()
             .flat_map(|open| &open.participants)
@@ -57,33 +57,33 @@ impl Transaction {
     }
 
     /// A rollback to a savepoint with this number or a lower one ends what is opened now.
-    pub(in crate::session) fn savepoints_made(&self) -> u64 {
+    pub(crate) fn savepoints_made(&self) -> u64 {
         self.counter
     }
 
     /// The number of the last savepoint that still exists.
-    pub(in crate::session) fn innermost_savepoint(&self) -> Option<u64> {
+    pub(crate) fn innermost_savepoint(&self) -> Option<u64> {
         self.open.as_ref()?.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.number))
     }
 
     /// Keeps these cursors open until the transaction has ended.
-    pub(in crate::session) fn keep(&mut self, cursors: &[Arc<str>]) {
+    pub(crate) fn keep(&mut self, cursors: &[Arc<str>]) {
         self.open.iter_mut().for_each(|open| open.kept.extend_from_slice(cursors));
     }
 
-    pub(in crate::session) fn note_change_of_copies(&mut self, catalog: &Catalog) {
+    pub(crate) fn note_change_of_copies(&mut self, catalog: &Catalog) {
         if let Some(open) = &mut self.open {
             open.copied_triggers = catalog.copied_triggers();
         }
     }
 
     /// Between transactions, and without connections.
-    pub(in crate::session) fn move_to(&mut self, context: Arc<crate::session::context::Context>) {
+    pub(crate) fn move_to(&mut self, context: Arc<crate::session::context::Context>) {
         self.connections.move_to(context.clone());
         self.context = context;
     }
 
-    pub(in crate::session) fn take_fatal_error(&mut self) -> Option<SqlError> {
+    pub(crate) fn take_fatal_error(&mut self) -> Option<SqlError> {
         self.fatal_error.take()
     }
 }

@@ -3,7 +3,7 @@
 use quartet_plan::{KEY_SETTINGS, Schema, shard_of_key};
 
 use super::Transaction;
-use crate::shards::connection::QueryError;
+use crate::shards::connection::Result;
 
 /// The guards let stored code use the shard's rows of sharded tables.
 pub(super) const CONFINE: &str = "SET LOCAL quartet.confined = on";
@@ -12,14 +12,11 @@ pub(super) const CONFINE: &str = "SET LOCAL quartet.confined = on";
 pub(super) type Tenant = (Option<u16>, u64);
 
 impl Transaction {
-    pub(in crate::session) fn may_have_key(&self) -> bool {
+    pub(crate) fn may_have_key(&self) -> bool {
         self.open.as_ref().is_some_and(|open| !open.failed && open.changes.has(KEY_SETTINGS[0]))
     }
 
-    pub(in crate::session) async fn shard_of_key(
-        &mut self,
-        schema: &Schema,
-    ) -> Result<Option<u16>, QueryError> {
+    pub(crate) async fn shard_of_key(&mut self, schema: &Schema) -> Result<Option<u16>> {
         let epoch = self.connections.settings.epoch();
         match self.open.as_ref().and_then(|open| open.tenant) {
             _ if !self.may_have_key() => return Ok(None),
@@ -43,7 +40,7 @@ impl Transaction {
     }
 
     /// Whether the key that was last read confines the transaction to this shard.
-    pub(in crate::session) fn is_confined_to(&self, shard: u16) -> bool {
+    pub(crate) fn is_confined_to(&self, shard: u16) -> bool {
         self.open.as_ref().and_then(|open| open.tenant?.0) == Some(shard)
     }
 }

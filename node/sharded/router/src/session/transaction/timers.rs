@@ -9,7 +9,7 @@ use quartet_client::database::ROUTER_CHECK_INTERVAL;
 
 use super::Transaction;
 use crate::session::connections::settings::IDLE_SESSION;
-use crate::shards::connection::{QueryError, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues as Values;
 
 const IDLE: &str = "idle_in_transaction_session_timeout";
@@ -20,12 +20,12 @@ const UNITS_MS: [(&str, u64); 5] =
 
 /// `None` if it is turned off.
 #[derive(Clone, Copy, Default)]
-pub(in crate::session) struct Timers {
+pub(crate) struct Timers {
     /// Inside of a transaction.
-    pub(in crate::session) idle: Option<Duration>,
+    pub(crate) idle: Option<Duration>,
     /// Outside of one.
-    pub(in crate::session) idle_session: Option<Duration>,
-    pub(in crate::session) client_check: Option<Duration>,
+    pub(crate) idle_session: Option<Duration>,
+    pub(crate) client_check: Option<Duration>,
 }
 
 impl Timers {
@@ -34,7 +34,7 @@ impl Timers {
     }
 
     /// It takes no snapshot.
-    pub(in crate::session) async fn read(instance: &mut ServerConnection) -> Result<Self, QueryError> {
+    pub(crate) async fn read(instance: &mut ServerConnection) -> Result<Self> {
         let values = instance.query(&SETTINGS.map(|name| format!("SHOW {name}")).join("; ")).await?.concat();
         let shown = SETTINGS.map(str::to_owned).into_iter().zip(values);
         Ok(Self::default().with(&shown.collect()))
@@ -54,13 +54,13 @@ impl Timers {
 }
 
 impl Transaction {
-    pub(in crate::session) fn timers(&self) -> Timers {
+    pub(crate) fn timers(&self) -> Timers {
         let local = self.open.as_ref().and_then(|open| open.timers);
         local.unwrap_or_else(|| self.timers_of_login.with(self.connections.settings.values()))
     }
 
     /// After a statement has changed them in a transaction.
-    pub(super) async fn set_timers(&mut self, timers: Timers) -> Result<(), QueryError> {
+    pub(super) async fn set_timers(&mut self, timers: Timers) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.timers = Some(timers);
 
@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Before the session works for its client.
-    pub(in crate::session) fn follow_client_check(&self) {
+    pub(crate) fn follow_client_check(&self) {
         self.connections.termination.check_client_after(self.timers().client_check);
     }
 }

@@ -5,6 +5,8 @@ use std::io;
 use bytes::Bytes;
 use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
 
+pub(crate) type Result<T, E = QueryError> = std::result::Result<T, E>;
+
 #[derive(Debug)]
 pub(crate) enum QueryError {
     /// An error of the router.

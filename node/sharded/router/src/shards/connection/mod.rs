@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use begin::Begin;
 use bytes::{Bytes, BytesMut};
 pub(crate) use catalog_check::CatalogCheck;
-pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
+pub(crate) use error::{QueryError, Result, outcome_unknown, transaction_lost};
 use idle::STOP_IDLE_TIMER;
 pub(crate) use incoming::Incoming;
 use lease::LeaseCheck;
@@ -167,12 +167,7 @@ impl ServerConnection {
     }
 
     /// Prepares a statement under a name of the client. The caller must close it.
-    pub(crate) async fn prepare_as(
-        &mut self,
-        name: &str,
-        sql: &str,
-        types: Vec<u32>,
-    ) -> Result<(), QueryError> {
+    pub(crate) async fn prepare_as(&mut self, name: &str, sql: &str, types: Vec<u32>) -> Result<()> {
         if let Some(number) = name.strip_prefix('q').and_then(|number| number.parse().ok()) {
             self.close(number);
         }
@@ -189,7 +184,7 @@ impl ServerConnection {
     }
 
     /// Reads the responses to all requests so far. PostgreSQL takes no large request while it sends one.
-    pub(crate) async fn skip_responses(&mut self) -> Result<(), QueryError> {
+    pub(crate) async fn skip_responses(&mut self) -> Result<()> {
         if self.unread > 0 {
             self.confirm_sent_begin().await?;
             let queued = self.queued.split();
@@ -261,7 +256,7 @@ impl ServerConnection {
 
     /// Returns the next message of the last response, `None` at its end. An error of PostgreSQL is returned only at the
     /// end, so that no messages are left for the next response.
-    pub(crate) async fn next_message(&mut self) -> Result<Option<Frame>, QueryError> {
+    pub(crate) async fn next_message(&mut self) -> Result<Option<Frame>> {
         if self.begin.is_some() {
             Box::pin(self.confirm_begin()).await?;
         }
@@ -308,7 +303,7 @@ impl ServerConnection {
         }
     }
 
-    fn set_parameter(&mut self, body: Bytes) -> Result<(), QueryError> {
+    fn set_parameter(&mut self, body: Bytes) -> Result<()> {
         let mut body = Reader::new(body);
         let (name, value) = (body.text()?, body.text()?);
         self.parameters.retain(|(known, _)| *known != name);
@@ -355,18 +350,18 @@ impl ServerConnection {
     }
 
     /// Runs statements without parameters and returns the rows as text, with an empty string for NULL.
-    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, QueryError> {
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>> {
         self.begin_query(sql).await?;
         Ok(self.rows().await?.0)
     }
 
     /// The first column of the last row. Empty if there is none.
-    pub(crate) async fn value(&mut self, sql: &str) -> Result<String, QueryError> {
+    pub(crate) async fn value(&mut self, sql: &str) -> Result<String> {
         self.query(sql).await.map(last_value)
     }
 
     /// Returns the command tag.
-    pub(crate) async fn command(&mut self, sql: &str) -> Result<String, QueryError> {
+    pub(crate) async fn command(&mut self, sql: &str) -> Result<String> {
         self.begin_query(sql).await?;
         Ok(self.rows().await?.1)
     }
@@ -384,7 +379,7 @@ impl ServerConnection {
     }
 
     /// The rows of the response and its last command tag.
-    pub(crate) async fn rows(&mut self) -> Result<(Vec<Vec<String>>, String), QueryError> {
+    pub(crate) async fn rows(&mut self) -> Result<(Vec<Vec<String>>, String)> {
         let text = |value: Option<Bytes>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
         let (mut rows, mut tag) = (Vec::new(), String::new());
         while let Some(frame) = self.next_message().await? {
@@ -402,15 +397,12 @@ impl ServerConnection {
 }
 
 /// Runs statements on all instances in parallel, and returns [`ServerConnection::value`] of each.
-pub(crate) async fn value_on_each(
-    instances: &mut [&mut ServerConnection],
-    sql: &str,
-) -> Result<Vec<String>, QueryError> {
+pub(crate) async fn value_on_each(instances: &mut [&mut ServerConnection], sql: &str) -> Result<Vec<String>> {
     let values = futures::future::join_all(instances.iter_mut().map(|instance| instance.value(sql))).await;
     values.into_iter().collect()
 }
 
-pub(crate) async fn on_each(instances: &mut [&mut ServerConnection], sql: &str) -> Result<(), QueryError> {
+pub(crate) async fn on_each(instances: &mut [&mut ServerConnection], sql: &str) -> Result<()> {
     value_on_each(instances, sql).await.map(drop)
 }
 
