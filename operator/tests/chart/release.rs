@@ -1,5 +1,7 @@
 //! The scripts in `release/`, and the images that the chart then names. `stand-ins/` has their `docker` and `date`.
 
+mod extensions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::{env, fs, path::PathBuf, process::Command};
 
@@ -44,10 +46,19 @@ impl Checkout {
 
     /// The last word that the script prints, which is its advice for helm's `--set`. Or its error.
     fn run(&self, script: &str, variables: &[(&str, &str)]) -> Result<String, String> {
+        self.run_with(script, &[REGISTRY], variables)
+    }
+
+    fn run_with(
+        &self,
+        script: &str,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Result<String, String> {
         let stand_ins = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/chart/stand-ins");
         let path = env::join_paths([stand_ins].into_iter().chain(env::split_paths(&search_path())));
         let output = Command::new(self.path("release").join(script))
-            .arg(REGISTRY)
+            .args(arguments)
             .env_clear()
             .env("PATH", path.unwrap())
             .env("HOME", self.folder.path())
