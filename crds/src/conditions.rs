@@ -203,7 +203,7 @@ words! {
             => "The message has the cause. Check that the key may delete objects.",
         BackupTooOld: "A scheduled backup is overdue."
             => "Check that the resource is Ready, and neither paused nor hibernated.",
-        Restoring: "The cluster is being created from a backup.",
+        Restoring: "The cluster is being created from a backup, or a standby is being promoted.",
         RestoreFailed: "The backup cannot be found, read or used. The members try again, and serve no clients."
             => "See [When a restore fails](backups.md#when-a-restore-fails).",
         MemberBlocked: "A member does not take part: its data is damaged, or its MariaDB keeps failing."
@@ -235,8 +235,10 @@ words! {
         Imported: "The import is done, and clients can write.",
         MovePreview: "ShardedDatabase: `moves.preview` is true, so the changed spec starts no move. The old shards serve."
             => "Read `status.move.preview`. Then set `moves.preview` to false, or revert the spec.",
-        Following: "ShardedDatabase: the standby replays the source's archive. It serves no clients."
+        Following: "ShardedDatabase: the resource is a [standby](sharded-database/standby.md), and serves no clients."
             => "To promote it, set `restore.follow` to false.",
+        StandbyBehind: "ShardedDatabase: the standby is more than 10 minutes behind, cannot follow, or does not match its source."
+            => "See [When a standby is not Ready](sharded-database/standby.md#when-a-standby-is-not-ready).",
         WaitingForBackup: "The rolling update [waits for a running backup](upgrade.md#updates-wait-for-a-backup). Clients are served."
             => "To give up that backup, run `kubectl quartet restart`.",
         MaxSizeReached: "A volume is 80 % full, and has reached `storage.maxSize`."

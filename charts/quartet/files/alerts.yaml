@@ -21,7 +21,7 @@ groups:
         expr: |-
           max by (kind, resource_namespace, resource) (quartet_condition{condition="Available", status="False"}) == 1
             unless max by (kind, resource_namespace, resource) (
-              quartet_starting == 1 or quartet_condition{reason=~"NotFounded|Restor.*|Hibernat.*"})
+              quartet_starting == 1 or quartet_condition{reason=~"NotFounded|Restor.*|Hibernat.*|Following"})
         for: 2m
         labels: {severity: critical, namespace: "{{ $labels.resource_namespace }}"}
         annotations:
@@ -66,6 +66,12 @@ groups:
         labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
         annotations:
           summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: the last backup failed or is too old"
+      - alert: QuartetStandbyBehind
+        expr: max by (kind, resource_namespace, resource) (quartet_condition{reason="StandbyBehind"}) == 1
+        for: 5m
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: the standby lags or cannot follow its source"
   - name: quartet-resources
     rules:
       - alert: QuartetRepeatedFailures
@@ -311,7 +317,7 @@ groups:
           max by (namespace, resource, shard) (database_shard_has_primary) == 0
             unless on (namespace, resource) label_replace(
               quartet_starting{kind="shardeddatabase"} == 1
-                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*"},
+                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*|Following"},
               "namespace", "$1", "resource_namespace", "(.+)")
         for: 1m
         labels: {severity: critical}
@@ -322,7 +328,7 @@ groups:
           postgres_primary + postgres_standby == 0
             unless on (namespace, resource) label_replace(
               quartet_starting{kind="shardeddatabase"} == 1
-                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*"}
+                or quartet_condition{kind="shardeddatabase", reason=~"Restor.*|Hibernat.*|Following"}
                 or increase(quartet_progress_total{kind="shardeddatabase"}[5m]) > 0,
               "namespace", "$1", "resource_namespace", "(.+)")
         for: 10m

@@ -176,6 +176,13 @@ pub struct BackupStatus {
     pub restore: Option<RestoreStatus>,
 }
 
+impl BackupStatus {
+    /// The restore of a standby, until its promotion is complete.
+    pub fn standby(&self) -> Option<&RestoreStatus> {
+        self.restore.as_ref().filter(|restore| restore.standby && restore.completed_at.is_none())
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoredBackup {
@@ -246,4 +253,11 @@ pub struct RestoreStatus {
     /// When all data was restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
+}
+
+impl RestoreStatus {
+    /// Whether the resource is a standby whose promotion has not begun.
+    pub fn is_following(&self) -> bool {
+        self.standby && self.promoted_at.is_none()
+    }
 }

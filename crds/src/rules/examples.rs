@@ -21,6 +21,7 @@ fn every_kind_has_valid_examples() {
         check::<ShardedDatabase>(folder);
     }
     check::<ShardedDatabase>("postgresql");
+    check::<ShardedDatabase>("standby");
 }
 
 fn check<K: Resource<DynamicType = ()> + CustomResourceExt + DeserializeOwned>(folder: &str) {

@@ -9,6 +9,7 @@ pub(crate) mod restored;
 pub(crate) mod running;
 pub(crate) mod schedule;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use k8s_openapi::{
 use quartet_client::about::{ACCOUNTS_FILE, EXPECTED_RESTORE_FILE, RESTORED_FILE};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::options::FILE as OPTIONS_FILE;
+use quartet_client::backup::standby::{FILE as STANDBY_FILE, StandbyReport};
 use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
@@ -71,6 +73,8 @@ pub struct Seen {
     /// The report of [`View::checker`].
     checks: Checks,
     support: options::Support,
+    /// None for a member that does not know standbys.
+    standby: BTreeMap<u16, Option<StandbyReport>>,
 }
 
 /// What follows from a [`View`], beside the changes to the plan.
@@ -121,6 +125,7 @@ impl Seen {
             self.checks =
                 checker.and_then(|it| answers.get(&it)).map(|it| it.checks.clone()).unwrap_or_default();
             self.reports = Some(answers.into_iter().map(|(ordinal, it)| (ordinal, it.report)).collect());
+            Box::pin(self.ask_standby(ctx, view)).await;
         }
     }
 
@@ -142,8 +147,13 @@ pub fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
 /// Adds the members' files to the plan, and holds it back until a restore may begin.
 pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: Timestamp) -> Decision {
     let mut decision = Decision { status: view.status.clone(), ..Decision::default() };
-    let (target, restore) =
-        (settings::target(view, seen), restore::next(plan, view, seen, now, &mut decision));
+    let restore = restore::next(plan, view, seen, now, &mut decision);
+    if let Some(file) = standby::file(view) {
+        restored::add_file(plan, view, STANDBY_FILE, &json!(file).to_string());
+    }
+
+    // A standby's own backups begin after its promotion.
+    let target = settings::target(view, seen).filter(|_| decision.status.standby().is_none());
     schedule::next(view, seen, target.as_ref(), now, &mut decision);
     settings::add(plan, view, target.and_then(|target| target.ok().or_else(|| view.last_target())), restore);
     let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
@@ -164,9 +174,16 @@ pub async fn start(ctx: &Context, members: &Members, (ordinal, start): &(u16, St
 /// Changes with the members' files. None if there are none.
 pub fn revision(members: &Members) -> Option<String> {
     let file = |name| value(members.secret.as_ref()?, name).map(|value| value.0);
-    let files =
-        [BACKUP_FILE, RESTORE_FILE, OPTIONS_FILE, ACCOUNTS_FILE, RESTORED_FILE, EXPECTED_RESTORE_FILE]
-            .map(file);
+    let files = [
+        BACKUP_FILE,
+        RESTORE_FILE,
+        STANDBY_FILE,
+        OPTIONS_FILE,
+        ACCOUNTS_FILE,
+        RESTORED_FILE,
+        EXPECTED_RESTORE_FILE,
+    ]
+    .map(file);
     // With the token, the hash tells nothing about the keys.
     files.iter().any(Option::is_some).then(|| hash(files.into_iter().chain([file(TOKEN)]).flatten()))
 }
@@ -179,12 +196,14 @@ impl Decision {
         };
         let (mut all, mut observed) = (read(next), Vec::from_iter(self.backed_up.clone()));
         let is_accepted = conditions::find(&all, Type::Accepted).is_none_or(|it| it.status == "True");
-        if let Some((reason, message)) = self.restoring.as_ref().filter(|_| is_accepted) {
-            let busy = if *reason == Reason::RestoreFailed { Type::Degraded } else { Type::Progressing };
-            observed.extend(
-                [(Type::Ready, false), (busy, true)]
-                    .map(|(it, holds)| Observation::new(it, holds, *reason, message)),
-            );
+        if let Some((reason, message)) = &self.restoring {
+            if is_accepted {
+                observed.push(Observation::new(Type::Ready, false, *reason, message));
+            }
+            if is_accepted || *reason == Reason::StandbyBehind {
+                let busy = if *reason == Reason::Restoring { Type::Progressing } else { Type::Degraded };
+                observed.push(Observation::new(busy, true, *reason, message));
+            }
         }
         all.retain(|condition| self.backed_up.is_some() || condition.type_ != Type::BackedUp.as_str());
         let ours = conditions::update(&read(before), &observed, generation, &Time(now));

@@ -11,7 +11,7 @@ use quartet_crds::{
     conditions::Reason,
 };
 
-use super::{Decision, Seen, View, settings, time};
+use super::{Decision, Seen, View, settings, standby, time};
 use crate::{children::hash, plan::Plan, reconcile::Fault, spec::faults::fault};
 
 impl View<'_> {
@@ -25,6 +25,10 @@ impl View<'_> {
 }
 
 pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
+    if let Some(fault) = standby::missing_field(view) {
+        return vec![fault];
+    }
+
     let invalid = |field, message: &str| vec![fault(field, Reason::SpecInvalid, message)];
     match (view.restore(), &view.status.restore) {
         (None, Some(RestoreStatus { completed_at: None, .. })) => invalid(
@@ -44,6 +48,7 @@ pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
             "spec.restore.time",
             "only a GaleraCluster or ShardedDatabase can be restored to a time; use spec.restore.backup",
         ),
+        (Some(_), _) if view.promotes() => Vec::new(),
         (Some(spec), _) => settings::bucket("spec.restore", &spec.s3, view, seen).err().into_iter().collect(),
     }
 }
@@ -58,6 +63,10 @@ pub(super) fn next<Call>(
 ) -> Option<Restore> {
     let spec = view.restore()?;
     let file = file(view, spec, seen).or_else(|| view.live(RESTORE_FILE));
+    if view.status.standby().is_some_and(|status| status.chosen_at.is_some()) {
+        standby::next(plan, view, seen, now, decision);
+        return file;
+    }
     if matches!(plan.reason, Reason::Paused) {
         return file;
     }
@@ -66,7 +75,7 @@ pub(super) fn next<Call>(
         backup: None,
         point: None,
         chosen_at: None,
-        standby: false,
+        standby: spec.follow == Some(true),
         replayed_until: None,
         promoted_at: None,
         completed_at: None,
@@ -81,8 +90,8 @@ pub(super) fn next<Call>(
         || seen.reports().filter_map(|(_, it)| it.restore.as_ref()).filter(|it| it.revision == file.revision);
     let found = reports().find_map(|it| it.found.clone());
     let error = reports().find_map(RestoreReport::failure).map(str::to_owned);
-    let message = if let (Some(backup), Some(at)) = (status.backup.clone(), &status.chosen_at) {
-        file.chosen = Some(Chosen { backup: backup.clone(), point: status.point.clone(), at: at.0 });
+    let message = if let Some(chosen) = chosen(status) {
+        let backup = file.chosen.insert(chosen).backup.clone();
         if plan.reason == Reason::Settled {
             status.completed_at = Some(time(now));
             decision.events.push((false, "Restored", format!("The backup {backup} is restored.")));
@@ -108,6 +117,14 @@ pub(super) fn next<Call>(
     decision.restoring =
         Some(error.map_or((Reason::Restoring, message), |error| (Reason::RestoreFailed, error)));
     Some(file)
+}
+
+pub(super) fn chosen(status: &RestoreStatus) -> Option<Chosen> {
+    Some(Chosen {
+        backup: status.backup.clone()?,
+        point: status.point.clone(),
+        at: status.chosen_at.as_ref()?.0,
+    })
 }
 
 fn file(view: &View<'_>, spec: &common::Restore, seen: &Seen) -> Option<Restore> {

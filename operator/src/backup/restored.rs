@@ -1,10 +1,13 @@
-//! The claims and the volumes record a completed restore. So a resource that is created again with the same
-//! `spec.restore` continues with their data.
+//! The claims and the volumes record a completed restore, or a standby. So a resource that is created again with the
+//! same `spec.restore` continues with their data.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use quartet_client::about::{EXPECTED_RESTORE_FILE, RESTORED_FILE};
+use quartet_client::{
+    about::{EXPECTED_RESTORE_FILE, RESTORED_FILE},
+    backup::standby::{self, Standby},
+};
 use quartet_crds::{
     common::{Restore, RestoreStatus},
     conditions::Reason,
@@ -33,14 +36,22 @@ fn source(spec: &Restore) -> String {
 
 /// The status of the restore that has filled these claims, if the spec asks for the same one.
 pub(crate) fn recall(view: &View<'_>, claims: &[&PersistentVolumeClaim]) -> Option<RestoreStatus> {
-    let spec =
-        view.spec.restore.as_ref().filter(|_| claims.iter().all(|claim| stays(&view.parent, claim)))?;
-    status_in(claims.iter().find_map(|claim| claim.annotations().get(ANNOTATION))?, spec)
+    if !claims.iter().all(|claim| stays(&view.parent, claim)) {
+        return None;
+    }
+
+    let (recorded, status) = newest(claims.iter().filter_map(|claim| claim.annotations().get(ANNOTATION)))?;
+    // Without `spec.restore`, a standby's volumes would be taken for empty ones. Its status gets that spec refused.
+    let fits =
+        view.spec.restore.as_ref().map_or(status.completed_at.is_none(), |spec| recorded == source(spec));
+    fits.then_some(status)
 }
 
-fn status_in(text: &str, spec: &Restore) -> Option<RestoreStatus> {
-    let (recorded, status): (String, RestoreStatus) = serde_json::from_str(text).ok()?;
-    (recorded == source(spec)).then_some(status)
+/// The record of a standby changes with its promotion, so its copies can differ.
+fn newest(records: impl Iterator<Item = impl AsRef<str>>) -> Option<(String, RestoreStatus)> {
+    records
+        .filter_map(|text| serde_json::from_str::<(String, RestoreStatus)>(text.as_ref()).ok())
+        .max_by_key(|(_, status)| (status.completed_at.is_some(), status.promoted_at.is_some()))
 }
 
 /// Whether only the volumes can tell if `spec.restore` has filled them, because the claims have lost their annotations.
@@ -57,16 +68,19 @@ pub(crate) fn is_unknown(view: &View<'_>, claims: &[&PersistentVolumeClaim]) -> 
 pub(crate) fn examine<Call>(
     plan: &mut Plan<Call>,
     view: &View<'_>,
-    mut records: impl Iterator<Item = String>,
+    records: impl Iterator<Item = String>,
     age: SignedDuration,
 ) {
     let Some(spec) = &view.spec.restore else { return };
     add_file(plan, view, EXPECTED_RESTORE_FILE, &source(spec));
+    if spec.follow.is_some() {
+        add_file(plan, view, standby::FILE, &json!(Standby::default()).to_string());
+    }
     plan.apply.retain(|child| child.object.kind() != ObjectKind::PersistentVolumeClaim);
     plan.calls.clear();
     plan.delete.retain(|it| it.kind == ObjectKind::Pod && plan.record.is_none());
-    let found = records.find_map(|text| status_in(&text, spec));
-    plan.record = found.map(|status| Record { status: json!({"restore": status}), operation: None });
+    let found = newest(records).filter(|(recorded, _)| *recorded == source(spec));
+    plan.record = found.map(|(_, status)| Record { status: json!({"restore": status}), operation: None });
     let is_late = plan.record.is_none() && age > START_TIME && !view.spec.hibernated;
     plan.reason = if is_late { Reason::RestoreFailed } else { Reason::StartingMembers };
     "Volumes exist, and members start only if spec.restore has filled them. To use their data in any case, remove \
@@ -75,22 +89,36 @@ pub(crate) fn examine<Call>(
     plan.recheck_after = Some(WAITING);
 }
 
-fn add_file<Call>(plan: &mut Plan<Call>, view: &View<'_>, name: &str, text: &str) {
+pub(super) fn add_file<Call>(plan: &mut Plan<Call>, view: &View<'_>, name: &str, text: &str) {
     if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {
         admin.data.get_or_insert_default().insert(name.to_owned(), secrets::text(text));
     }
 }
 
-/// Gives the record to the plan's claims, and to the members for their volumes. Later changes of `spec.restore` do not
-/// change it.
+/// Gives the record to the plan's claims, and to the members for their volumes. Once the restore is complete, changes of
+/// `spec.restore` do not change it.
 pub(crate) fn record<Call>(plan: &mut Plan<Call>, view: &View<'_>, claims: &[&PersistentVolumeClaim]) {
-    let done = view.status.restore.as_ref().filter(|status| status.completed_at.is_some());
-    let new = || Some(json!((source(view.spec.restore.as_ref()?), done?)).to_string());
-    let mut staying = claims.iter().filter(|claim| stays(&view.parent, claim));
-    let Some(text) = staying.find_map(|claim| claim.annotations().get(ANNOTATION).cloned()).or_else(new)
-    else {
-        return;
+    let current = || {
+        let mut status = view.status.restore.clone()?;
+        if status.completed_at.is_none() {
+            view.status.standby()?.chosen_at.as_ref()?;
+            // It changes every minute.
+            status.replayed_until = None;
+        }
+        Some((source(view.spec.restore.as_ref()?), status))
     };
+    let staying = claims.iter().filter(|claim| stays(&view.parent, claim));
+    let record = match newest(staying.filter_map(|claim| claim.annotations().get(ANNOTATION))) {
+        Some((source, status)) if status.completed_at.is_some() => Some((source, status)),
+        // `spec.restore` may be removed right after a promotion.
+        Some((source, status)) => {
+            current().or_else(|| Some((source, view.status.restore.clone().unwrap_or(status))))
+        }
+        None => current(),
+    };
+    let Some(record) = record else { return };
+
+    let text = json!(record).to_string();
     add_file(plan, view, RESTORED_FILE, &text);
     for child in &mut plan.apply {
         if let Object::PersistentVolumeClaim(claim) = &mut child.object {

@@ -8,9 +8,10 @@ use prometheus_client::{
     registry::Registry,
 };
 use quartet_crds::{
-    common::OutageScope,
+    common::{OutageScope, RestoreStatus},
     conditions::{Reason, Type},
 };
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::progress::{Records, Steps, tasks};
@@ -29,6 +30,8 @@ pub(super) struct Measurements {
     /// The condition BackedUp, and the time of the last backup. None for a resource without backups.
     pub(super) backed_up: Option<(bool, i64)>,
     running_backup_bytes: u64,
+    /// None unless the resource is a standby that has a point.
+    replayed_until: Option<Timestamp>,
     /// Empty while the resource is Ready.
     records: Records,
     advances: u64,
@@ -62,6 +65,8 @@ impl Measurements {
         self.set_conditions(&status["conditions"]);
         let backups = tasks(status).filter(|task| task.is_backup);
         self.running_backup_bytes = backups.map(|task| task.bytes).fold(0, u64::saturating_add);
+        let standby = RestoreStatus::deserialize(&status["restore"]).ok().filter(RestoreStatus::is_following);
+        self.replayed_until = standby.and_then(|standby| Some(standby.replayed_until?.0));
 
         if steps.is_none() {
             self.records = Records::default();
@@ -97,6 +102,7 @@ impl Measurements {
 pub(super) fn registry(resources: &Resources) -> Registry {
     let [conditions, starting, backed_up, last_backup, running_backup] =
         <[Family<Labels, Gauge>; 5]>::default();
+    let replayed = Family::<Labels, Gauge>::default();
     let progress = Family::<Labels, Counter>::default();
 
     for (resource, measured) in resources {
@@ -110,6 +116,9 @@ pub(super) fn registry(resources: &Resources) -> Registry {
             let mut labels = labels.clone();
             labels.extend(["condition", "status", "reason"].into_iter().zip(condition.clone()));
             conditions.get_or_create(&labels).set(1);
+        }
+        if let Some(until) = measured.replayed_until {
+            replayed.get_or_create(&labels).set(until.as_second());
         }
         if let Some((holds, last)) = measured.backed_up {
             backed_up.get_or_create(&labels).set(holds.into());
@@ -126,6 +135,11 @@ pub(super) fn registry(resources: &Resources) -> Registry {
         last_backup,
     );
     registry.register("running_backup_bytes", "How far the running backup is, or 0", running_backup);
+    registry.register(
+        "standby_replayed_timestamp_seconds",
+        "The time that a promotion would reach",
+        replayed,
+    );
     registry.register("condition", "1 for the current status and reason of each condition", conditions);
     registry.register(
         "progress",

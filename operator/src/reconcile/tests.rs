@@ -17,6 +17,7 @@ mod refusals;
 mod resource;
 mod running_backups;
 mod serving;
+mod standby;
 mod summaries;
 mod surroundings;
 mod tokens;

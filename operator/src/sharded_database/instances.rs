@@ -188,7 +188,7 @@ pub fn network_policy(valid: &Valid, set: &Set, operator_namespace: &str, is_mov
         allow_from(Some(vec![prometheus()]), vec![tcp(CHECK_PORT)]),
         allow_from(Some(vec![operator(operator_namespace)]), vec![tcp(admin::PORT)]),
     ];
-    if valid.spec.common.backup.is_some() {
+    if valid.routers_call_managers() {
         ingress.push(allow_from(Some(vec![routers.clone()]), vec![tcp(admin::PORT)]));
     }
     let egress = vec![

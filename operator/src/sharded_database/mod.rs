@@ -13,6 +13,7 @@ pub mod plan;
 pub mod routers;
 pub mod secrets;
 pub mod settings;
+mod standby;
 pub mod status;
 pub mod survey;
 pub mod switchover;
@@ -91,6 +92,10 @@ impl Kind for ShardedDatabases {
         validate::restore(accepted, inputs)
     }
 
+    fn effective_spec(present: &ShardedDatabase, accepted: ShardedDatabase) -> ShardedDatabase {
+        standby::keep_promotion(present, accepted)
+    }
+
     fn plan(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
         plan::next(obj, valid, seen, inputs)
     }
@@ -166,12 +171,15 @@ impl Kind for ShardedDatabases {
             router.journal_source = None;
         }
 
+        let follows = standby::status(obj)
+            .is_some_and(|status| status.is_following() && status.replayed_until.is_some());
         for shard in seen.running() {
             all.extend(PodHealth::of_members(&shard.members, "spec", |ordinal| {
                 let report = shard.report(ordinal)?;
                 let standing = match report.state {
                     InstanceState::Primary => Standing::Primary,
                     InstanceState::Standby => Standing::Working,
+                    InstanceState::Initialising | InstanceState::Empty if follows => Standing::Working,
                     _ => Standing::Waiting,
                 };
                 Some(Answer { standing, message: report.message.as_deref(), is_draining: report.draining })
@@ -201,4 +209,4 @@ fn recorded(obj: &ShardedDatabase) -> Recorded {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

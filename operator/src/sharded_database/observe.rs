@@ -74,6 +74,7 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     let set = parent.part(ROUTER);
     let routers = raft::observe(ctx, &set, spec.router.replicas, usize::try_from(recorded).unwrap_or(0));
     let mut moves = Box::pin(record(ctx, obj, &parent)).await?;
+    super::standby::adopt_rules(obj, &mut moves.record);
     let shards_of =
         |generation, count| Box::pin(shards(ctx, &parent, generation, count, spec.replicas_per_shard + 1));
     let serving = moves.serving(spec);

@@ -7,7 +7,7 @@ mod rebuild;
 mod retired;
 
 use k8s_openapi::api::core::v1::Pod;
-use quartet_client::{moves::RECORD_FILE, preview::MoveOptions};
+use quartet_client::{database::InstanceState, moves::RECORD_FILE, preview::MoveOptions};
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
@@ -156,7 +156,9 @@ fn step(
                     .or(unsettled),
             }
         })
-        .unwrap_or_else(|| if seen.router_problems.is_empty() { routers } else { routers.after(WAITING) })
+        .unwrap_or_else(|| {
+            if seen.router_problems.is_empty() || valid.follows() { routers } else { routers.after(WAITING) }
+        })
 }
 
 /// For a new template or new parameters: restarts one instance at a time in the whole resource, and the primary of a
@@ -174,7 +176,11 @@ fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Pl
     // The readiness of a pod outlives its node for a while, so the others must also answer.
     let silent = |ordinal: &u16| shard.report(*ordinal).is_none();
     let unready: Vec<u16> = (0..wanted).filter(|k| !shard.is_ready(*k) || silent(k)).collect();
-    let may_go = |ordinal: u16| unready.iter().all(|other| *other == ordinal);
+    // The instances of a standby do not depend on each other.
+    let may_go = |ordinal: u16| {
+        unready.iter().all(|other| *other == ordinal)
+            || (valid.standby.is_some() && unready.contains(&ordinal))
+    };
     let next: Option<&(u16, &Pod)> = old
         .iter()
         .filter(|(ordinal, _)| may_go(*ordinal))
@@ -237,6 +243,9 @@ fn settle(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Pla
         let message = format!("Waiting for {} to become ready.", names::pods(&set, &unready));
         return Some(Plan::wait(Reason::StartingMembers, message));
     }
+    if valid.follows() {
+        return None;
+    }
     let primary = shard.primary();
     if let Some(error) = primary.and_then(|report| report.schema_error.as_ref()) {
         return Some(Plan::wait(Reason::SchemaRefused, format!("{set}: {error}")).after(IDLE));
@@ -252,7 +261,12 @@ fn name(valid: &Valid, number: u16, ordinal: u16) -> String {
 
 /// Desired instances that are missing or not ready.
 pub fn unready(shard: &Shard, wanted: u16) -> Vec<u16> {
-    (0..wanted).filter(|ordinal| !shard.is_ready(*ordinal)).collect()
+    // The pods of a standby's replicas are still ready just after its promotion.
+    let lacks_data = |ordinal: u16| {
+        let state = shard.primary().and(shard.report(ordinal)).map(|report| report.state);
+        matches!(state, Some(InstanceState::Empty | InstanceState::Cloning))
+    };
+    (0..wanted).filter(|ordinal| !shard.is_ready(*ordinal) || lacks_data(*ordinal)).collect()
 }
 
 /// The number of instances in the spec. It is not reduced before all instances are ready: the one that is removed might
@@ -269,7 +283,7 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
         claimed.map(|(ordinal, _)| ordinal).chain(members.pods.keys()).max().map_or(0, |last| last + 1);
     let live = members.live_replicas().filter(|live| *live > 0).unwrap_or(known);
     let shrinks = live > valid.instances;
-    if shrinks && (shard.primary().is_none() || !unready(shard, live).is_empty()) {
+    if shrinks && !valid.follows() && (shard.primary().is_none() || !unready(shard, live).is_empty()) {
         live
     } else {
         valid.instances
@@ -314,7 +328,7 @@ fn children(
             volumes::retained(members, view.recorded.cluster.is_some(), view.recorded.created_at.as_ref());
         let template = instances::template(valid, &set, number);
         template.apply(plan, members, pods_wanted(valid, shard), &kept);
-        if valid.spec.common.hibernated {
+        if valid.spec.common.hibernated && !valid.follows() {
             hibernation::wait_for_replica(plan, shard, inputs.now);
         }
         plan.apply.extend(restore_labels(&set, members));

@@ -97,7 +97,7 @@ pub fn network_policy(valid: &Valid) -> NetworkPolicy {
     let ingress = vec![allow_from(ours(), vec![tcp(TOPOLOGY_PORT), tcp(IDENTITY_PORT)])];
     let ports = [TOPOLOGY_PORT, POSTGRES_PORT, IDENTITY_PORT]
         .into_iter()
-        .chain(valid.spec.common.backup.as_ref().map(|_| admin::PORT));
+        .chain(valid.routers_call_managers().then_some(admin::PORT));
     let egress = vec![allow_to(ours(), ports.map(tcp).collect())];
     policy(parent, names::topology(&parent.name), set.selector(), ingress, egress)
 }

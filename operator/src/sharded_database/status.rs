@@ -166,24 +166,16 @@ fn observations(
     let of = |r#type: Type| topology.iter().find(|condition| condition.r#type == r#type).cloned();
     let hibernated = valid.spec.common.hibernated;
     let is_rebuilding = shared.reason == Reason::RebuildingTopology;
-    let without: Vec<String> = (0..)
-        .zip(&seen.shards)
-        .filter(|(_, shard)| shard.primary().is_none())
-        .map(|(number, _)| valid.shard(number).name)
-        .collect();
     let available = of(Type::Available).map(|available| {
-        if is_rebuilding {
+        if valid.follows() && available.reason != Reason::Hibernated {
+            let message = "A standby serves no clients. To promote it, set spec.restore.follow to false.";
+            Observation::new(Type::Available, false, Reason::Following, message)
+        } else if is_rebuilding {
             Observation::new(Type::Available, false, shared.reason, shared.message())
         } else if available.status != conditions::Status::True || hibernated {
             available
-        } else if without.is_empty() {
-            Observation::new(Type::Available, true, Reason::Serving, "Every shard has a primary.")
         } else {
-            let stopped = seen.shards.iter().filter(|shard| shard.primary().is_none());
-            let why = stopped.flat_map(|shard| shard.reports.values()).find_map(|it| it.message.as_deref());
-            let message =
-                format!("There is no primary of {}. {}.", list(&without), why.unwrap_or("Check the pods"));
-            Observation::new(Type::Available, false, Reason::PrimaryMissing, message)
+            primaries_available(valid, seen)
         }
     });
     let degraded = of(Type::Degraded).map(|degraded| {
@@ -195,16 +187,24 @@ fn observations(
         }
         volumes_full(valid, seen)
             .or_else(|| instances_degraded(valid, seen))
-            .or_else(|| router_problem(valid, seen).filter(|_| shared.reason == Reason::Settled))
+            .or_else(|| {
+                router_problem(valid, seen).filter(|_| shared.reason == Reason::Settled && !valid.follows())
+            })
             .unwrap_or(degraded)
     });
     let accepted = shared.accepted();
     let settled = format!(
-        "All {} routers and {} instances are ready, and every shard has a primary.",
+        "All {} routers and {} instances are ready, and {}.",
         view.desired.pods(),
-        valid.instances * valid.shards
+        valid.instances * valid.shards,
+        if valid.follows() { "the standby follows its source" } else { "every shard has a primary" }
     );
-    let ready = degraded.as_ref().map(|degraded| shared.ready(&accepted, degraded, settled));
+    let mut ready = degraded.as_ref().map(|degraded| shared.ready(&accepted, degraded, settled));
+    if let Some(ready) =
+        ready.as_mut().filter(|ready| valid.follows() && ready.status == conditions::Status::True)
+    {
+        ready.reason = Reason::Following;
+    }
     let moving = match seen.moves.waiting() {
         _ if matches!(shared.reason, Reason::Moving | Reason::MoveBlocked) => {
             Observation::new(Type::Moving, shared.reason == Reason::Moving, shared.reason, shared.message())
@@ -225,6 +225,22 @@ fn observations(
         .chain([Some(moving), seen.moves.import.condition(&valid.spec, verdict.inputs.now)])
         .flatten()
         .collect()
+}
+
+fn primaries_available(valid: &Valid, seen: &Observed) -> Observation {
+    let without: Vec<String> = (0..)
+        .zip(&seen.shards)
+        .filter(|(_, shard)| shard.primary().is_none())
+        .map(|(number, _)| valid.shard(number).name)
+        .collect();
+    if without.is_empty() {
+        return Observation::new(Type::Available, true, Reason::Serving, "Every shard has a primary.");
+    }
+
+    let stopped = seen.shards.iter().filter(|shard| shard.primary().is_none());
+    let why = stopped.flat_map(|shard| shard.reports.values()).find_map(|it| it.message.as_deref());
+    let message = format!("There is no primary of {}. {}.", list(&without), why.unwrap_or("Check the pods"));
+    Observation::new(Type::Available, false, Reason::PrimaryMissing, message)
 }
 
 fn volumes_full(valid: &Valid, seen: &Observed) -> Option<Observation> {

@@ -4,6 +4,7 @@ mod changes;
 mod health;
 mod moves;
 mod rebuild;
+mod standby;
 mod users;
 
 use std::collections::BTreeMap;
@@ -95,7 +96,7 @@ fn set(replicas: usize) -> StatefulSet {
     .unwrap()
 }
 
-fn instance(ordinal: u16, state: InstanceState, lsn: u64) -> InstanceReport {
+pub(crate) fn instance(ordinal: u16, state: InstanceState, lsn: u64) -> InstanceReport {
     InstanceReport {
         shard: 0,
         ordinal: ordinal.into(),

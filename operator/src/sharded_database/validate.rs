@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use quartet_client::{database::VERSIONS, parameters, sharding};
 use quartet_console::fleet::{ACTIVITY_USER, Kind};
 use quartet_crds::{
+    common::RestoreStatus,
     conditions::Reason,
     duration::Duration,
     sharded_database::{ReadsFrom, ShardSet, ShardedDatabase, ShardedDatabaseSpec},
 };
 
-use super::{LABEL, Observed, routers, survey};
+use super::{LABEL, Observed, routers, standby, survey};
 use crate::{
     children::{Parent, Set},
     console::access::{USER, User},
@@ -42,9 +43,21 @@ pub struct Valid {
     pub postgres_image: String,
     pub console: Option<User>,
     pub spec: ShardedDatabaseSpec,
+    /// Set for a standby, until its promotion is complete.
+    pub standby: Option<RestoreStatus>,
 }
 
 impl Valid {
+    /// Whether this is a standby whose promotion has not begun. It has no primaries, and its replicas are empty.
+    pub(super) fn follows(&self) -> bool {
+        self.standby.as_ref().is_some_and(RestoreStatus::is_following)
+    }
+
+    /// Whether routers use the authenticated port of the instances.
+    pub(super) fn routers_call_managers(&self) -> bool {
+        self.spec.common.backup.is_some() || self.standby.is_some()
+    }
+
     /// The spec, as it applies to these shards.
     #[must_use]
     pub fn on(&self, set: &ShardSet, inputs: &Inputs) -> Self {
@@ -84,7 +97,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     all.extend(of_reserved_names(spec));
     all.extend(of_users(spec));
     all.extend(super::users::fault_of_owners(spec));
-    all.extend(seen.moves.fault(spec));
+    all.extend(standby::refuse_move(obj, &seen.moves.record).or_else(|| seen.moves.fault(spec)));
     all.extend(seen.moves.import.fault(spec));
     all.extend(of_secrets(spec, seen));
     let mut found = Vec::new();
@@ -169,6 +182,7 @@ pub fn restore(obj: &ShardedDatabase, inputs: &Inputs) -> Option<Valid> {
         parameters: parameters::read(&spec.parameters).unwrap_or_default(),
         postgres_image: spec.image.clone().unwrap_or_else(|| settings.postgres_image_of(&spec.version)),
         spec: spec.clone(),
+        standby: standby::status(obj).cloned(),
     })
 }
 

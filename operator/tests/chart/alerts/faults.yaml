@@ -1,4 +1,4 @@
-# One hour of metrics for each story, and all alerts that fire at any time. Unlike the other files, this one is not generated.
+# One hour of metrics for each story, and all alerts that fire at any time. Not generated.
 rule_files: [../../../../charts/quartet/files/alerts.yaml]
 tests:
   - name: all pods are lost

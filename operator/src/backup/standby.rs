@@ -1,0 +1,174 @@
+//! A standby begins like any [restore](super::restore). Once its backup is chosen, it has these steps:
+//!
+//! 1. It follows. The members agree on each point, and the operator only reports it.
+//! 2. The promotion is recorded in the status. Only then do the members learn of it.
+//! 3. It is complete when every shard has a primary. Backups and alerts must not wait for the replicas' copies.
+
+use jiff::{SignedDuration, Timestamp};
+use quartet_client::{
+    admin::{AdminError, MemberClient},
+    backup::{
+        TRYING_AGAIN,
+        standby::{Standby, StandbyReport},
+    },
+};
+use quartet_crds::{common::RestoreStatus, conditions::Reason};
+
+use super::{Decision, Seen, View, restore::chosen, time};
+use crate::{
+    kube::Context,
+    members::observe::ask_all,
+    names,
+    plan::{Plan, WAITING},
+    reconcile::Fault,
+    spec::faults::fault,
+};
+
+const LAG_MAX: SignedDuration = SignedDuration::from_mins(10);
+/// Until members have learned of a promotion, they report the problems that have led to it.
+const NOTICE_TIME: SignedDuration = SignedDuration::from_mins(2);
+
+impl View<'_> {
+    fn follow(&self) -> Option<bool> {
+        self.spec.restore.as_ref()?.follow
+    }
+
+    /// Whether a promotion is requested or has begun. It needs neither the bucket nor its Secret.
+    pub(super) fn promotes(&self) -> bool {
+        self.status.standby().is_some_and(|status| {
+            status.chosen_at.is_some() && (status.promoted_at.is_some() || self.follow() == Some(false))
+        })
+    }
+}
+
+impl Seen {
+    pub(super) async fn ask_standby(&mut self, ctx: &Context, view: &View<'_>) {
+        if view.status.standby().is_none() {
+            return;
+        }
+
+        let ask = |member: MemberClient| async move {
+            match member.standby().await {
+                Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        self.standby = ask_all(ctx, view.members, ask).await;
+    }
+
+    /// The report of the router that knows most.
+    fn standby_report(&self) -> StandbyReport {
+        let reports = self.standby.values().flatten();
+        let newest =
+            reports.max_by_key(|report| (report.is_promoted, report.until, report.problem.is_some()));
+        newest.cloned().unwrap_or_default()
+    }
+}
+
+/// The CRD refuses this change, but not a resource that is created again on a standby's volumes.
+pub(super) fn missing_field(view: &View<'_>) -> Option<Fault> {
+    (view.status.standby()?.is_following() && view.follow().is_none()).then(|| {
+        let message = "is required, because the volumes are those of a standby. Create the resource with the standby's \
+                       spec.restore: follow: true continues to follow, and follow: false promotes it";
+        fault("spec.restore.follow", Reason::SpecInvalid, message)
+    })
+}
+
+/// The members' file. It has only what is already recorded.
+pub(super) fn file(view: &View<'_>) -> Option<Standby> {
+    let status = view.status.standby()?;
+    Some(Standby { chosen: chosen(status), promote: status.promoted_at.is_some() })
+}
+
+pub(super) fn next<Call>(
+    plan: &mut Plan<Call>,
+    view: &View<'_>,
+    seen: &Seen,
+    now: Timestamp,
+    decision: &mut Decision,
+) {
+    let Some(status) = &mut decision.status.restore else { return };
+    let report = seen.standby_report();
+    status.replayed_until = report.until.map(time).or(status.replayed_until.take());
+
+    let has_primaries = view.taker.is_some();
+    if status.is_following() {
+        // The resource may have been created again on volumes that are promoted.
+        if (view.promotes() && !view.spec.paused) || report.is_promoted || has_primaries {
+            status.promoted_at = Some(time(now));
+            decision.events.push((false, "Promoting", "Promoting the standby.".to_owned()));
+        }
+    } else if has_primaries {
+        status.completed_at = Some(time(now));
+        let reach =
+            status.replayed_until.as_ref().map(|until| format!(" It has all writes until {}.", until.0));
+        decision.events.push((
+            false,
+            "Promoted",
+            format!("The standby is promoted.{}", reach.unwrap_or_default()),
+        ));
+        return;
+    }
+    if view.spec.hibernated {
+        return;
+    }
+
+    let Some((reason, mut message)) = old_image(view, seen).or_else(|| obstacle(status, &report, now)) else {
+        return wait_for_members(plan, &report);
+    };
+    if reason != Reason::Restoring {
+        decision.events.push((true, reason.as_str(), message.clone()));
+    }
+    if plan.reason != Reason::Settled {
+        message = format!("{message} {}", plan.message);
+    }
+    decision.restoring = Some((reason, message));
+}
+
+/// Routers that do not vote report neither on backups nor on a standby.
+fn old_image(view: &View<'_>, seen: &Seen) -> Option<(Reason, String)> {
+    let (ordinal, _) = seen.reports().find(|(ordinal, _)| seen.standby.get(ordinal) == Some(&None))?;
+    let message = format!(
+        "{} runs an older version of Quartet, which does not know spec.restore.follow. Update spec.router.image.",
+        names::member(view.members.set_name(), ordinal)
+    );
+    Some((Reason::ImageTooOld, message))
+}
+
+/// Why the standby is not Ready, whatever the state of its pods.
+fn obstacle(status: &RestoreStatus, report: &StandbyReport, now: Timestamp) -> Option<(Reason, String)> {
+    let restoring = |activity: &str, can_fail: bool| match &report.problem {
+        Some(problem) if can_fail && !problem.ends_with(TRYING_AGAIN) => {
+            (Reason::RestoreFailed, format!("{activity} has failed: {problem}."))
+        }
+        Some(problem) => (Reason::Restoring, format!("{activity}: {problem}.")),
+        None => (Reason::Restoring, format!("{activity}.")),
+    };
+    if let Some(began) = &status.promoted_at {
+        return Some(restoring("Promoting the standby", now.duration_since(began.0) > NOTICE_TIME));
+    }
+    let Some(until) = &status.replayed_until else {
+        return Some(restoring(&format!("Restoring {}", status.backup.as_deref().unwrap_or_default()), true));
+    };
+
+    let message = match &report.problem {
+        Some(problem) => format!("The standby needs attention: {problem}."),
+        None if now.duration_since(until.0) > LAG_MAX => format!(
+            "The standby is more than {} minutes behind: {}.",
+            LAG_MAX.as_mins(),
+            report.waiting.as_deref().unwrap_or("check the condition BackedUp of its source")
+        ),
+        None => return None,
+    };
+    Some((Reason::StandbyBehind, message))
+}
+
+/// The recorded point is recent. But a standby is Ready only while its members confirm that they have one.
+fn wait_for_members<Call>(plan: &mut Plan<Call>, report: &StandbyReport) {
+    if plan.reason == Reason::Settled && (report.until.is_none() || report.waiting.is_some()) {
+        let why = report.waiting.as_deref().unwrap_or("the shards have not reported a common point");
+        plan.reason = Reason::StartingMembers;
+        plan.message = format!("The standby is starting: {why}.");
+        plan.recheck_after = Some(WAITING);
+    }
+}
