@@ -13,6 +13,7 @@ mod faulty_bucket;
 mod galera;
 mod listed_backups;
 mod raft_backups;
+mod recovery;
 mod redis;
 mod released;
 mod s3;

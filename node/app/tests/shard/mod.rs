@@ -19,6 +19,7 @@ mod parameters;
 mod pauses;
 mod postgis;
 mod rebuild;
+mod recovery;
 mod rewinds;
 mod rights;
 mod router;
