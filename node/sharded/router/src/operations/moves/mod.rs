@@ -78,6 +78,8 @@ use crate::shards::connection::QueryError;
 
 /// The operator waits a little longer than this for a report.
 const REPORT_WITHIN: Duration = Duration::from_millis(1500);
+/// A connection that hangs keeps the tables out of the reports for this long.
+const TABLES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The tables that are not distributed, and may have rows.
 const FILLED: &str = "SELECT DISTINCT coalesce(pg_partition_root(oid)::oid, oid) FROM pg_class WHERE oid >= 16384 AND relkind = 'r' \
@@ -98,6 +100,7 @@ pub struct Mover {
     client: TopologyClient,
     /// The topology's last answer. It shows a switch only after the router has followed it.
     seen: watch::Sender<Seen>,
+    reading_tables: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The shards of one generation, and what keeps them up to date.
@@ -160,6 +163,7 @@ impl Mover {
             slow_switch,
             client,
             seen,
+            reading_tables: Arc::default(),
         });
 
         let own = mover.clone();
@@ -185,9 +189,20 @@ impl Mover {
         let mut report = Report { serving, generation, progress, tables: None };
         if shared.shards.generation == serving && !self.moves().may_hold() {
             report.tables =
-                tokio::time::timeout(REPORT_WITHIN, tables(&shared)).await.ok().and_then(Result::ok);
+                tokio::time::timeout(REPORT_WITHIN, self.read_tables(shared)).await.ok().flatten();
         }
         Some(report)
+    }
+
+    /// Continues when the report stops waiting. It may be setting up a new database, which would be rolled back, and the
+    /// server would log a lost connection.
+    async fn read_tables(&self, shared: Arc<Shared>) -> Option<Tables> {
+        let turn = self.reading_tables.clone().lock_owned().await;
+        let reading = tokio::spawn(async move {
+            let _turn = turn;
+            tokio::time::timeout(TABLES_TIMEOUT, tables(&shared)).await.ok()?.ok()
+        });
+        reading.await.ok()?
     }
 
     /// The primaries and replicas of the shards that serve.
