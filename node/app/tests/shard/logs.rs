@@ -1,6 +1,7 @@
 //! A healthy database logs little.
 
 use quartet_test_support::{Process, sized, until, until_true};
+use serde_json::Value;
 
 use super::cluster::{Cluster, Layout};
 use super::users::edit;
@@ -8,6 +9,24 @@ use super::users::edit;
 const START_LINES_MAX: usize = 200;
 /// Each new session logs its first statement.
 const IDLE_LINES_MAX: usize = 10;
+
+/// For a search for secrets: the server also logs all statements of its manager and of the routers.
+pub(super) fn log_all_statements(settings: &mut Value) {
+    let parameters = &mut settings["parameters"];
+    parameters["log_statement"] = "all".into();
+    parameters["quartet.log_own_statements"] = "on".into();
+    parameters["log_line_prefix"] = "%m [%p] %q%u in %a ".into();
+}
+
+pub(super) fn assert_has_all_statements(log: &str) {
+    for application in ["quartet", "quartet-router"] {
+        let prefix = format!("] quartet in {application} LOG:  ");
+        // A session's first statements, and those beside DDL, are always logged.
+        let is_single_query = |line: &str| line.contains(": SELECT ") && !line.contains(';');
+        let has_query = log.lines().any(|line| line.contains(&prefix) && is_single_query(line));
+        assert!(has_query, "the log lacks the queries of {application}");
+    }
+}
 
 fn logs(cluster: &Cluster) -> Vec<String> {
     let instances = cluster.shards.iter().flatten().map(|instance| &instance.process);
@@ -64,4 +83,26 @@ async fn a_start_logs_no_errors_and_an_idle_database_next_to_nothing() {
         .await;
     let log = replica.process.output().split_off(before);
     assert!(!log.contains("FATAL"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_that_cannot_wait_for_a_query_keeps_its_connection() {
+    let cluster = Cluster::start(Layout { shards: vec![1, 1], ..Layout::default() }).await;
+    let router = cluster.routers[0].admin();
+    let tables = async || router.moves().await.ok()?.tables;
+    until("the router reports the tables", &tables).await;
+
+    let server = cluster.shards[0][0].superuser().await.unwrap();
+    server.batch_execute("BEGIN; LOCK public.data").await.unwrap();
+    assert!(tables().await.is_none());
+    let waiting = "SELECT pid FROM pg_locks WHERE relation = 'public.data'::regclass AND NOT granted";
+    let process: i32 =
+        until("its query waits", async || server.query_one(waiting, &[]).await.ok()).await.get(0);
+    server.batch_execute("COMMIT").await.unwrap();
+
+    until("the router reports them again", &tables).await;
+    let idle = "SELECT FROM pg_stat_activity WHERE pid = $1 AND state = 'idle'";
+    until("the same session is idle", async || server.query_one(idle, &[&process]).await.ok()).await;
+    let log = cluster.shards[0][0].process.output();
+    assert!(!log.contains("connection to client lost"), "{log}");
 }

@@ -8,9 +8,12 @@ pub const UNDO_USERS_SETTINGS: &str = "SELECT set_config(name, boot_val, false) 
 
 /// Keeps a superuser's polling out of the log and of `pg_stat_statements`, also if these are turned on later. Its errors
 /// are still logged, and so is its DDL if statements were logged at its login.
+///
+/// It does nothing with `quartet.log_own_statements = on`, so that tests can search all statements for secrets.
 pub const LOG_ONLY_DDL: &str = "SELECT set_config(name, quiet, false) FROM (VALUES \
     ('log_statement', CASE current_setting('log_statement') WHEN 'none' THEN 'none' ELSE 'ddl' END), \
-    ('log_duration', 'off'), ('log_min_duration_statement', '-1'), ('pg_stat_statements.track', 'none')) AS own (name, quiet)";
+    ('log_duration', 'off'), ('log_min_duration_statement', '-1'), ('pg_stat_statements.track', 'none')) AS own (name, quiet) \
+    WHERE current_setting('quartet.log_own_statements', true) IS DISTINCT FROM 'on'";
 
 /// A query for the OIDs of the relations on which an access level must have no privilege.
 pub const DETOURS: &str = include_str!("detours.sql");

@@ -11,6 +11,7 @@ use super::import::{ADMIN_PASSWORD, Import};
 use super::oracle::rows;
 use super::{Cluster, Layout, Move, operator, shards};
 use crate::shard::instance::Instance;
+use crate::shard::logs::{assert_has_all_statements, log_all_statements};
 use crate::shard::users::edit;
 
 /// The owner replaces a function that our own code calls, and one that a materialized view calls.
@@ -131,9 +132,10 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
 
     edit(&import.cluster, "database-0.json", |settings| {
         settings["parameters"] = json!({
-            "shared_buffers": "16MB", "log_statement": "all", "session_preload_libraries": "auto_explain",
+            "shared_buffers": "16MB", "session_preload_libraries": "auto_explain",
             "auto_explain.log_min_duration": "0", "auto_explain.log_verbose": "on",
         });
+        log_all_statements(settings);
     });
     import.cluster.start_all().await;
     import.until(|it| it.phase == import::Phase::Following).await;
@@ -148,6 +150,7 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
     assert_nothing_gained(&import.source.process.output()[calls_before..], &["app", "bob"]);
     let log = logs(&import.cluster.shards);
     assert_nothing_gained(&log, &["app", "bob"]);
+    assert_has_all_statements(&log);
     assert!(log.contains("Query Text: COPY"), "the log has the plans of our statements");
     for secret in [ADMIN_PASSWORD, TOKEN] {
         // In Base64, a text has three forms, by its offset.

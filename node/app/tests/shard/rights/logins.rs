@@ -8,6 +8,7 @@ use tokio_postgres::{Config, NoTls};
 
 use super::{OWNER, READER, superuser, two_shards};
 use crate::shard::cluster::connect_as;
+use crate::shard::logs::{assert_has_all_statements, log_all_statements};
 use crate::shard::users::{edit, session};
 
 /// The user and the database of a session whose startup message goes on with these parameters.
@@ -41,7 +42,7 @@ async fn a_router_checks_the_user_and_the_database_that_postgres_would_take() {
     for shard in 0..2 {
         edit(&cluster, &format!("database-{shard}.json"), |settings| {
             settings["databases"].as_array_mut().unwrap().push(json!({"name": longest}));
-            settings["parameters"]["log_statement"] = "all".into();
+            log_all_statements(settings);
         });
     }
     cluster.start_all().await;
@@ -86,6 +87,7 @@ async fn a_router_checks_the_user_and_the_database_that_postgres_would_take() {
     std::fs::write(cluster.folder.path().join("passwords/app"), "another").unwrap();
     until("the new password works", async || connect_as(OWNER, "another", &[instance]).await).await;
     let log = cluster.shards[0][0].process.output();
-    assert!(log.contains("CREATE ROLE \"app\""), "statements are logged");
+    assert_has_all_statements(&log);
+    assert!(log.contains("CREATE ROLE \"app\"") && log.contains("COPY pg_temp.secret"), "users are set up");
     assert!(!log.contains("SCRAM-SHA-256$"), "the log has the hash of a password");
 }
