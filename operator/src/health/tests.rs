@@ -1,10 +1,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quartet_client::galera::MemberState;
 use quartet_crds::conditions::MESSAGE_LENGTH;
 use serde_json::json;
 
 use super::{Answer, PodHealth, Standing, causes};
-use crate::{galera_cluster, status::KEEP_DATA, storage_cluster};
+use crate::{galera_cluster, reconcile::Kind, status::KEEP_DATA, storage_cluster};
 
 #[test]
 fn causes_never_displace_the_advice_or_its_warning() {
@@ -46,6 +47,20 @@ fn a_lost_writer_is_a_failover_and_a_restarted_one_a_switchover() {
     cluster.change(|spec| spec.image = Some("other:1".to_owned()));
     cluster.settle();
     assert_eq!(cluster.told.reasons(), ["Failover", "Switchover"]);
+}
+
+#[test]
+fn a_server_that_hangs_is_told_from_one_that_is_cut_off() {
+    let cluster = galera_cluster::fixture::cluster().settled();
+    let mut seen = cluster.seen();
+    for report in seen.reports.values_mut() {
+        report.state = MemberState::NonPrimary;
+    }
+    seen.reports.get_mut(&0).unwrap().server = None;
+
+    let message = causes::appended(".", &galera_cluster::GaleraClusters::health(&cluster.resource, &seen));
+    assert!(message.contains("shop-0: MariaDB does not respond"), "{message}");
+    assert!(message.contains("shop-1 and shop-2: not part of a Primary component"), "{message}");
 }
 
 #[test]

@@ -2,8 +2,11 @@
 //!
 //! The values do not change while the cluster is idle: there are no log indexes and no terms.
 
-use quartet_client::admin::{MemberReport, MemberState, Peer};
-use quartet_crds::conditions::{Observation, Reason, Status, Type};
+use quartet_client::admin::{GroupConfiguration, MemberReport, MemberState, Peer};
+use quartet_crds::{
+    conditions::{Observation, Reason, Status, Type},
+    raft::OperationKind,
+};
 
 use super::{ClusterView, recover};
 use crate::{
@@ -236,7 +239,7 @@ impl Conditions<'_> {
             );
             return is(Reason::ForeignMember, message);
         }
-        let empty = those(&|report| report.state == MemberState::Empty);
+        let empty = those(&|report| report.state == MemberState::Empty && !self.is_new(report.ordinal));
         if !empty.is_empty() {
             let message = format!(
                 "The volumes of {} are empty. Waiting for a majority of the other members.",
@@ -244,11 +247,33 @@ impl Conditions<'_> {
             );
             return is(Reason::MemberEmpty, message);
         }
-        let unready = view.unhealthy();
+        let (new, unready): (Vec<u16>, Vec<u16>) =
+            view.unhealthy().into_iter().partition(|ordinal| self.is_new(*ordinal));
         if !unready.is_empty() {
             let message = format!("Not answering, not ready or lagging behind: {}.", view.names(&unready));
             return is(Reason::MembersUnready, message);
         }
+        if !new.is_empty() {
+            return is(Reason::MembersUnready, format!("New, and not joined yet: {}.", view.names(&new)));
+        }
         None
+    }
+
+    /// The member is being added, so it has lost nothing. A member that loses its data gets another incarnation.
+    fn is_new(&self, ordinal: u16) -> bool {
+        let view = self.view;
+        let is_replaced = view.operation_of(OperationKind::Replace).is_some_and(|(_, replace)| {
+            replace.members.iter().any(|member| member.ordinal == i32::from(ordinal))
+        });
+        if is_replaced || ordinal >= view.desired.members || view.serving(ordinal).is_some() {
+            return false;
+        }
+
+        let is_earlier = |peer: &Peer| peer.ordinal == ordinal && Some(*peer) != view.peer(ordinal);
+        let is_unknown = |now: &GroupConfiguration| {
+            !now.voters.iter().chain(&now.outgoing).chain(&now.learners).any(is_earlier)
+        };
+        view.operation_of(OperationKind::Found).is_some()
+            || view.groups.iter().all(|group| group.configuration.is_some_and(is_unknown))
     }
 }

@@ -1,7 +1,7 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
-use quartet_client::cache::DURABLE_KEYS_FULL;
+use quartet_client::{admin::MemberReport, cache::DURABLE_KEYS_FULL};
 use quartet_console::fleet;
 use quartet_crds::{
     common::Resources,
@@ -18,7 +18,7 @@ use crate::{
     failure::Failure,
     health::PodHealth,
     kube::Context,
-    members,
+    members, names,
     progress::Steps,
     raft::{
         self, Call, ClusterView, Desired, Observed, Plan, Recorded,
@@ -155,6 +155,7 @@ impl Kind for SyncClusters {
         let view =
             verdict.valid.map(|desired| ClusterView::new(desired, recorded(obj), seen, verdict.inputs));
         let mut observed = observations(view.as_ref(), verdict, &CONDITIONS);
+        warn_of_full_volumes(seen, &mut observed);
         warn_of_durable_keys(seen, &mut observed);
         let generation = obj.metadata.generation;
         let last: Vec<_> = before.members.into_iter().map(|last| (last.incarnation, last.version)).collect();
@@ -191,6 +192,26 @@ impl Kind for SyncClusters {
 /// A setting with a JSON list. None for an empty list, because a new setting restarts the members.
 fn patterns(name: &'static str, list: &[String]) -> Option<(&'static str, String)> {
     (!list.is_empty()).then(|| (name, serde_json::json!(list).to_string()))
+}
+
+/// Comes before members that are not ready, because it can be the cause. Ready does not change.
+fn warn_of_full_volumes(seen: &Observed, observed: &mut [Observation]) {
+    // This is about twice the reserve, below which a member refuses to add data.
+    let is_full =
+        |report: &&MemberReport| report.disk_free_bytes < (report.disk_total_bytes / 10).min(1 << 30);
+    let full: Vec<u16> = seen.reports.values().filter(is_full).map(|report| report.ordinal).collect();
+    let degraded = observed.iter_mut().find(|it| {
+        it.r#type == Type::Degraded && matches!(it.reason, Reason::Healthy | Reason::MembersUnready)
+    });
+
+    if let Some(degraded) = degraded.filter(|_| !full.is_empty()) {
+        let message = format!(
+            "The volumes of {} are nearly full. A full member refuses new locks, messages and durable keys. Free \
+             space on the disk, or increase spec.storage.size if the StorageClass allows it.",
+            names::pods(seen.members.set_name(), &full)
+        );
+        *degraded = Observation::new(Type::Degraded, true, Reason::VolumeNearlyFull, message);
+    }
 }
 
 /// Sets Degraded if there is no other problem. Ready stays True, because the cluster still matches its spec.

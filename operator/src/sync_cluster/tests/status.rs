@@ -31,6 +31,30 @@ fn every_condition_exists_from_the_first_reconciliation() {
 }
 
 #[test]
+fn only_a_member_that_had_data_is_reported_as_empty() {
+    let degraded = |cluster: &mut super::Cluster| {
+        let mut seen = Vec::new();
+        for _ in 0..20 {
+            seen.push(condition(&cluster.status(), Type::Degraded));
+            cluster.rounds(1);
+        }
+        assert_eq!(cluster.condition(Type::Ready).0, "True");
+        format!("{seen:?}")
+    };
+    let mut cluster = cluster();
+    let created = degraded(&mut cluster);
+    assert!(!created.contains("MemberEmpty"), "{created}");
+
+    cluster.scale(5);
+    let grown = degraded(&mut cluster);
+    assert!(!grown.contains("MemberEmpty") && grown.contains("New, and not joined yet: demo-3"), "{grown}");
+
+    cluster.wipe(4);
+    let replaced = degraded(&mut cluster);
+    assert!(replaced.contains("MemberEmpty") && !replaced.contains("New"), "{replaced}");
+}
+
+#[test]
 fn a_member_of_another_cluster_is_reported() {
     let mut cluster = cluster().three_members();
     cluster.claims.get_mut(&2).unwrap().volume.cluster = Some(uuid::Uuid::from_u128(77));
@@ -55,6 +79,23 @@ fn a_member_that_does_not_respond_is_reported_with_its_last_known_values() {
         (condition(&status, Type::Available).0, condition(&status, Type::Ready).0),
         ("True".into(), "False".into())
     );
+}
+
+#[test]
+fn a_nearly_full_volume_is_named_and_leaves_the_cluster_ready() {
+    let cluster = cluster().three_members();
+    let mut seen = cluster.seen();
+    // The size of the first is unknown, and the second is on a large shared disk.
+    for (report, bytes) in seen.reports.values_mut().zip([(0, 0), (2 << 30, 1 << 40), (5 << 20, 64 << 20)]) {
+        (report.disk_free_bytes, report.disk_total_bytes) = bytes;
+    }
+
+    let (plan, valid, inputs) = (&cluster.plan(), cluster.valid(), &cluster.inputs());
+    let verdict = Verdict { faults: &[], valid: Some(&valid), plan, outcome: &Outcome::of(plan), inputs };
+    let status = SyncClusters::status(&cluster.resource, &seen, &verdict);
+    let (_, reason, message) = condition(&status, Type::Degraded);
+    assert!(reason == "VolumeNearlyFull" && message.starts_with("The volumes of demo-2 are"), "{message}");
+    assert_eq!(condition(&status, Type::Ready).0, "True");
 }
 
 #[test]
