@@ -20,6 +20,8 @@ const DEADLINE: Duration = Duration::from_mins(2);
 pub enum Told<'a> {
     /// The message of Ready, while the fault lasts.
     Ready,
+    /// The message of Degraded, for a fault that leaves the resource Ready.
+    Degraded,
     /// An event of the resource with this reason.
     Event(&'a str),
 }
@@ -36,10 +38,21 @@ impl<K: Kind> Subject<K> {
         .await
     }
 
+    /// After SIGKILL to all processes of the pod's container.
+    pub async fn tells_of_kill(&self, pod: &str) -> Result<()> {
+        self.tells(Told::Event("ServerCrashed"), &[pod, "exited with code 137"]).await
+    }
+
     async fn messages(&self, place: Told<'_>) -> Result<Vec<String>> {
-        let Told::Event(reason) = place else {
-            return Ok(vec![CommonStatus::of(&self.status().await?)?.condition("Ready")?.message.clone()]);
+        let condition = match place {
+            Told::Ready => "Ready",
+            Told::Degraded => "Degraded",
+            Told::Event(reason) => return self.notes(reason).await,
         };
+        Ok(vec![CommonStatus::of(&self.status().await?)?.condition(condition)?.message.clone()])
+    }
+
+    async fn notes(&self, reason: &str) -> Result<Vec<String>> {
         let uid = self.api().get(&self.name).await?.uid();
         let mut events = self.stage.api::<Event>().list(&ListParams::default()).await?.items;
         events.retain(|event| {

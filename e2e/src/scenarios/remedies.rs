@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use futures::future::try_join_all;
+use futures::future::{TryFutureExt, try_join_all};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
@@ -20,6 +20,7 @@ use crate::paths::Paths;
 use crate::stage::Stage;
 use crate::storage_cluster::Uploaded;
 use crate::subject::is;
+use crate::told::Told;
 use crate::wait::until;
 use crate::{sharded_database, storage_cluster, sync_cluster};
 
@@ -336,6 +337,7 @@ impl SingleCopies {
         })
         .await?;
         self.cluster.ready(DEADLINE).await?;
+        self.cluster.tells(Told::Event("FullCopy"), &["files-2"]).await?;
         Ok(kept)
     }
 
@@ -388,6 +390,7 @@ async fn cancel_shrink(stage: Stage) -> Result<()> {
     let paused = process::pause(&cluster.target(2).await?).await?;
     cluster.change(json!({"replicas": 2})).await?;
     cluster.condition_message("Ready", "False", "Shrinking", &[], DEADLINE).await?;
+    cluster.tells(Told::Ready, &["files-2: no answer"]).await?;
     cluster.change(json!({"replicas": 3})).await?;
     cluster.wait_status("the old number of members", DEADLINE, |_| Ok(())).await?;
     paused.heal().await?;
@@ -446,8 +449,8 @@ async fn lost_host(stage: Stage) -> Result<()> {
     let replaced = until("the pod to be replaced", DEADLINE, async || {
         ensure!(pods.get("demo-0").await?.uid() != old, "the old pod still exists");
         Ok(())
-    })
-    .await;
+    });
+    let replaced = replaced.and_then(|()| cluster.tells(Told::Ready, &["demo-0: no node fits"])).await;
     admin.run(&format!("{taint}-")).await?;
     hosts::start_again(&stage.client, &host, off, DEADLINE).await?;
     replaced?;

@@ -19,6 +19,7 @@ use crate::galera_cluster::Cluster;
 use crate::load::bank::{Options, TABLES};
 use crate::stage::Stage;
 use crate::subject::is;
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -106,7 +107,8 @@ async fn recovers_with(
     refused(test, &[&test.cluster.claim(emptied), "mount the right one"]).await?;
     let since = Instant::now();
     repair().await?;
-    recovered(test, &format!("volume of member {emptied} emptied, then repaired"), since).await
+    recovered(test, &format!("volume of member {emptied} emptied, then repaired"), since).await?;
+    test.cluster.tells(Told::Event("Recovered"), &["The service is back"]).await
 }
 
 async fn recovered(test: &LoadedCluster, what: &str, since: Instant) -> Result<()> {
@@ -198,6 +200,7 @@ async fn refused(test: &LoadedCluster, parts: &[&str]) -> Result<()> {
     test.cluster.condition_message("Recovering", "True", "DataLost", parts, RECOVERY_DEADLINE).await?;
     let delay = since.elapsed();
     ensure!(delay <= test.cluster.stage.speed_limit(REPORT_DELAY_MAX), "reported only after {delay:?}");
+    test.cluster.tells(Told::Ready, parts).await?;
     throughout("no member bootstraps", OBSERVED, async || {
         let status = test.cluster.status().await?;
         is(&status, "Quorate", "False", "PrimaryMissing").map(drop)

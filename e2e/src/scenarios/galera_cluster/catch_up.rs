@@ -14,6 +14,7 @@ use crate::faults::network::{self, Stream};
 use crate::faults::process;
 use crate::galera_cluster::StateTransfer;
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 /// Galera's port for IST.
@@ -77,7 +78,11 @@ async fn catches_up(test: &LoadedCluster, joiner: u16, failure: Failure) -> Resu
     let log = cluster.stage.log_since(&cluster.pod(joiner), since).await?;
     ensure!(log.matches("starting the server").count() > 1, "the first transfer did not fail");
     fault.heal().await?;
-    test.wait_recovered().await
+    test.wait_recovered().await?;
+    if let Failure::DonorKilled = failure {
+        cluster.tells(Told::Event("ServerCrashed"), &[&from.pod, "MariaDB exited"]).await?;
+    }
+    Ok(())
 }
 
 /// The donor does not notice immediately that the joiner was killed, and the joiner's next server starts at once.
@@ -98,6 +103,7 @@ pub(super) async fn joiner_killed(stage: Stage) -> Result<()> {
             "    member {joiner} killed during an SST: Synced after {took:.1?}, a client waited at most {waited:.1?}"
         );
         ensure!(waited <= stage.speed_limit(WAIT_MAX), "a client waited for {waited:?}");
+        test.cluster.tells_of_kill(&target.pod).await?;
     }
     test.finish().await.map(drop)
 }
@@ -159,7 +165,8 @@ async fn lose(test: &LoadedCluster, lost: Lost, bytes: u64) -> Result<()> {
         "    {lost:?} lost after {bytes} bytes: all others Synced after {took:.1?}, a client waited at most {waited:.1?}"
     );
     cut.heal().await?;
-    test.wait_recovered().await
+    test.wait_recovered().await?;
+    cluster.tells_of_kill(&to.pod).await
 }
 
 async fn synced(test: &LoadedCluster, member: u16) -> Result<()> {

@@ -14,6 +14,7 @@ use crate::faults::process;
 use crate::load::bank::Account;
 use crate::load::{Clients, Stop};
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 /// Less than a minute, after which the manager restarts a hanging server. Here the same server must recover.
@@ -42,6 +43,7 @@ async fn pause_server(test: &LoadedCluster, member: u16) -> Result<()> {
     let pause = process::pause_named(&cluster.target(member).await?, SERVER).await?;
     let since = Instant::now();
     wait_not_synced(test, member).await?;
+    cluster.tells(Told::Ready, &[&name, "the server has not responded"]).await?;
     let left = PAUSE.saturating_sub(since.elapsed());
     throughout("the member is not reported as Synced", left, async || check_not_synced(test, member).await)
         .await?;

@@ -31,7 +31,7 @@ pub(super) async fn writer(stage: Stage) -> Result<()> {
     let since = test.kill(Victims::Containers, [writer]).await?;
     test.writable("the writer killed", since, WRITABLE_WITHIN).await?;
     test.wait_recovered().await?;
-    test.cluster.tells(Told::Event("ServerCrashed"), &[&test.cluster.pod(writer), "code 137"]).await?;
+    test.cluster.tells_of_kill(&test.cluster.pod(writer)).await?;
     test.finish().await.map(drop)
 }
 

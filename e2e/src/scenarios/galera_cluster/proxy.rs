@@ -18,6 +18,7 @@ use crate::faults::network::disconnect;
 use crate::galera_cluster::Cluster;
 use crate::load::bank::Account;
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 /// Time until the kubelet updates changed settings in pods.
@@ -47,6 +48,8 @@ pub(super) async fn no_query_reaches_an_unusable_member(stage: Stage) -> Result<
         let cuts = cut_from_peers(cluster, member).await?;
         let since = first_failure(direct).await.with_context(|| format!("member {member} isolated"))?;
         check_no_queries(&test, &clients, member, since, "isolated").await?;
+        // The cause changes when its manager restarts the server.
+        cluster.tells(Told::Ready, &[&cluster.pod(member)]).await?;
         for cut in cuts {
             cut.heal().await?;
         }

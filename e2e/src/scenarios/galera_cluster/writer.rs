@@ -16,6 +16,7 @@ use crate::faults::process;
 use crate::galera_cluster::Cluster;
 use crate::load::bank::Account;
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 const CLIENTS: usize = 16;
@@ -58,6 +59,7 @@ pub(super) async fn one_at_a_time(stage: Stage) -> Result<()> {
     servers(2).await?;
     cluster.synced(0..MEMBERS, RECOVERY_DEADLINE).await?;
     cluster.ready(RECOVERY_DEADLINE).await?;
+    cluster.tells(Told::Event("Switchover"), &[&format!("replaced {writer} as the writer")]).await?;
     // Restarts all members, the current writer last.
     cluster.change(json!({"server": {"gcacheSize": "160Mi"}})).await?;
     cluster.ready(ROLLOUT_DEADLINE).await?;
@@ -65,11 +67,14 @@ pub(super) async fn one_at_a_time(stage: Stage) -> Result<()> {
     // As many kills as members, so that one of them happens while no replacement is ready.
     for count in 4..=WRITERS {
         let writer = cluster.status().await?.primary.context("the status has no writer")?;
-        let number = (0..MEMBERS).find(|member| cluster.pod(*member) == writer).context(writer)?;
+        let number =
+            (0..MEMBERS).find(|member| cluster.pod(*member) == writer).with_context(|| writer.clone())?;
         process::kill_named(&cluster.target(number).await?, SERVER).await?;
         servers(count).await?;
         cluster.synced(0..MEMBERS, RECOVERY_DEADLINE).await?;
         cluster.ready(RECOVERY_DEADLINE).await?;
+        cluster.tells(Told::Event("ServerCrashed"), &[&writer, "MariaDB exited"]).await?;
+        cluster.tells(Told::Event("Failover"), &[&format!("replaced {writer} as the writer")]).await?;
     }
     clients.shutdown().await;
 

@@ -105,6 +105,7 @@ async fn restart<K: Kind>(cluster: &Subject<K>) -> Result<()> {
     try_join_all(members.iter().map(process::kill)).await?;
     let stage = &cluster.stage;
     try_join_all(members.iter().map(|old| stage.wait_pod(&old.pod, Some(old), RESTART_DEADLINE))).await?;
+    try_join_all(members.iter().map(|old| cluster.tells_of_kill(&old.pod))).await?;
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use crate::faults::volume::VolumeDir;
 use crate::machine::packages;
 use crate::paths::Paths;
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 const NAMES: [&str; 4] = ["demo", "files", "shop", "store"];
@@ -205,6 +206,10 @@ impl Clients {
             if primary.context("no primary")?.ends_with('0') { "store-shard-0-1" } else { "store-shard-0-0" };
         try_join_all(["demo-2", "files-2", "shop-2", replica].map(wipe)).await?;
         self.all.ready().await?;
+        self.all.sync.tells(Told::Event("FullCopy"), &["demo-2"]).await?;
+        self.all.storage.tells(Told::Event("FullCopy"), &["files-2"]).await?;
+        self.all.galera.tells_of_kill("shop-2").await?;
+        self.all.sharded.tells_of_kill(replica).await?;
         self.all
             .storage
             .condition("FullyReplicated", "True", "AllCopiesStored", READY_DEADLINE)

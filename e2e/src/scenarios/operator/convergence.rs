@@ -21,6 +21,7 @@ use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::subject::is;
 use crate::sync_cluster::{Cluster, small, volumes};
+use crate::told::Told;
 use crate::wait::until;
 
 const READY: Duration = Duration::from_mins(3);
@@ -136,6 +137,8 @@ pub(super) async fn killed_beside_losses(stage: Stage) -> Result<()> {
     try_join!(wipe(&wiped.cluster, 0), wipe(&wiped.cluster, 1))?;
     kill_leader(&stage).await?;
     wiped.cluster.condition("Ready", "False", "QuorumLost", READY).await?;
+    // An operator that is killed can lose an event, but not the status.
+    wiped.cluster.tells(Told::Ready, &["The volumes of wiped-0 and wiped-1 are lost"]).await?;
     ensure!(wiped.cluster.status().await?.cluster_id == id, "the cluster was replaced by a new one");
     let leaders = wiped.cluster.leaders().await;
     ensure!(leaders.is_err(), "it has leaders without a majority: {leaders:?}");

@@ -13,6 +13,7 @@ use crate::stage::Stage;
 use crate::storage_cluster::{self, Uploaded};
 use crate::subject::{Kind, Subject, is};
 use crate::sync_cluster::{self, exclusive, small};
+use crate::told::Told;
 use crate::wait::until;
 
 const PAGE: &str = include_str!("../../../../docs/operations.md");
@@ -66,10 +67,11 @@ async fn lose_two_and_continue<K: Kind>(cluster: &Subject<K>, kubectl: &Kubectl)
     let offers_survivor = |status: &K::Status| {
         let message = is(status, "Ready", "False", "QuorumLost")?.message;
         ensure!(message.contains(&format!("{{member: {survivor}, position: ")), "{survivor} is not offered");
-        println!("    {message}");
         Ok(())
     };
     cluster.wait_status("the values for bootstrapFrom", DEADLINE, offers_survivor).await?;
+    let lost = format!("The volumes of {} and {} are lost", cluster.pod(0), cluster.pod(1));
+    cluster.tells(Told::Ready, &[&lost, "spec.recovery.bootstrapFrom"]).await?;
 
     let (_, section) = PAGE.split_once("### Continue from one member").context("the section is missing")?;
     let commands = section.split("```").nth(1).and_then(|block| block.strip_prefix("shell"));

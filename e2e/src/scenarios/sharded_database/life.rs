@@ -154,9 +154,10 @@ async fn lose_primaries(stage: Stage, losses: &[Loss]) -> Result<()> {
         // The same pod may have become the primary again.
         let successor = cluster.primary(0).await?.pod;
         if successor != primary.pod {
-            cluster
-                .tells(Told::Event("Failover"), &[&format!("{successor} replaced {}", primary.pod)])
-                .await?;
+            let change = format!("{successor} replaced {}", primary.pod);
+            // The earlier crashes of this pod are not the cause.
+            let blamed = if matches!(loss, Loss::Host) { &primary.host } else { &primary.pod };
+            cluster.tells(Told::Event("Failover"), &[&change, blamed]).await?;
         }
     }
     // Retry, because the Service may still use the router on the restarted host before that is ready.

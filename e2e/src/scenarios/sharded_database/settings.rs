@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::faults::process;
 use crate::sharded_database::{Client, Cluster};
 use crate::stage::Stage;
+use crate::told::Told;
 use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(4);
@@ -72,12 +73,15 @@ async fn changes(stage: &Stage, cluster: &Cluster, client: &mut Client) -> Resul
     cluster.condition("Accepted", "False", "SpecInvalid", DEADLINE).await?;
     cluster.change(json!({"parameters": {"fsync": null, "work_mem": "much"}})).await?;
     cluster.condition("Ready", "False", "SchemaRefused", DEADLINE).await?;
+    cluster.tells(Told::Ready, &["spec.parameters.work_mem"]).await?;
     cluster.change(json!({"parameters": {"work_mem": "5MB"}})).await?;
     shows(client, "SHOW work_mem", &["5MB"]).await?;
     cluster.ready(DEADLINE).await?;
-    process::kill(&cluster.primary(1).await?).await?;
+    let primary = cluster.primary(1).await?;
+    process::kill(&primary).await?;
     shows(client, "SELECT count(*) FROM data WHERE id < 0", &["4"]).await?;
-    cluster.ready(DEADLINE).await.context("after a primary was killed").map(drop)
+    cluster.ready(DEADLINE).await.context("after a primary was killed")?;
+    cluster.tells_of_kill(&primary.pod).await
 }
 
 async fn switch_over(stage: &Stage, cluster: &Cluster) -> Result<()> {
@@ -94,7 +98,8 @@ async fn switch_over(stage: &Stage, cluster: &Cluster) -> Result<()> {
     })
     .await?;
     println!("    switchover: {:.1?}", began.elapsed());
-    cluster.ready(DEADLINE).await.context("after a switchover").map(drop)
+    cluster.ready(DEADLINE).await.context("after a switchover")?;
+    cluster.tells(Told::Event("Switchover"), &[&format!("{chosen} replaced")]).await
 }
 
 async fn shows(client: &mut Client, query: &str, wanted: &[&str]) -> Result<()> {

@@ -13,7 +13,6 @@ use crate::faults::process;
 use crate::load::Clients;
 use crate::stage::Stage;
 use crate::storage_cluster::{Cluster, Uploaded};
-use crate::told::Told;
 use crate::wait::until;
 
 const MEMBERS: u16 = 3;
@@ -79,7 +78,7 @@ async fn killed(cluster: &Cluster) -> Result<Vec<Uploaded>> {
         process::kill(&target).await?;
         wait_uploads("uploads without a member").await?;
         cluster.stage.wait_pod(&target.pod, Some(&target), SOON).await?;
-        cluster.tells(Told::Event("ServerCrashed"), &[&target.pod, "code 137"]).await?;
+        cluster.tells_of_kill(&target.pod).await?;
         cluster.ready(RECOVERY_DEADLINE).await?;
     }
     writers.stop(SOON).await?;

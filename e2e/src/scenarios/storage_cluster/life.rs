@@ -109,7 +109,7 @@ async fn killed(cluster: &Cluster, member: u16, client: &StorageClient, files: &
     cluster.stage.wait_pod(&target.pod, Some(&target), SOON).await?;
     cluster.ready(SOON).await?;
     all_copies(client).await?;
-    cluster.tells(Told::Event("ServerCrashed"), &[&target.pod, "code 137"]).await
+    cluster.tells_of_kill(&target.pod).await
 }
 
 async fn wiped(cluster: &Cluster, client: &StorageClient, files: &Files) -> Result<()> {

@@ -15,6 +15,7 @@ use crate::faults::{hosts::cordon, process};
 use crate::scenarios::managed::zones::label;
 use crate::stage::Stage;
 use crate::storage_cluster::Cluster;
+use crate::told::Told;
 use crate::wait::until;
 
 fn spec(replicas: usize, copies: usize) -> Value {
@@ -54,6 +55,7 @@ pub(super) async fn learners(stage: Stage) -> Result<()> {
     process::kill(&target).await?;
     uploads.more(20).await.context("without a learner")?;
     stage.wait_pod(&target.pod, Some(&target), DEADLINE).await?;
+    cluster.tells_of_kill(&target.pod).await?;
 
     let old = cluster.ready(DEADLINE).await?.members[5].incarnation.clone();
     cluster.volume(5).await?.wipe_in_use(&cluster.target(5).await?).await?;
@@ -69,6 +71,7 @@ pub(super) async fn learners(stage: Stage) -> Result<()> {
     back.await?;
     let voters: Vec<_> = cluster.ready(DEADLINE).await?.members.iter().map(|member| member.voter).collect();
     ensure!(voters == [true, true, true, true, true, false, false], "voters: {voters:?}");
+    cluster.tells(Told::Event("FullCopy"), &[&target.pod]).await?;
     uploads.read_back(&client).await?;
     spread(&cluster, &client, 7, 3).await
 }
@@ -95,6 +98,7 @@ pub(super) async fn replace_after(stage: Stage) -> Result<()> {
         Ok(())
     })
     .await?;
+    cluster.tells(Told::Ready, &["files-4: no node fits"]).await?;
 
     cordon.heal().await?;
     cluster.ready(DEADLINE).await?;

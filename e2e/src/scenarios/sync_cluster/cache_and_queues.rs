@@ -34,6 +34,7 @@ pub(super) async fn cache(stage: Stage) -> Result<()> {
     );
     cluster.ready(READY_DEADLINE).await?;
     load.wait_served(3, SOON).await?;
+    cluster.tells_of_kill(&target.pod).await?;
 
     // Pause the main leader, so that it resumes as a replaced home with outdated entries.
     let (home, _) = cluster.leader().await?;
@@ -78,6 +79,7 @@ pub(super) async fn queues(stage: Stage) -> Result<()> {
         );
         cluster.ready(READY_DEADLINE).await?;
         load.wait_served(SOON).await?;
+        cluster.tells_of_kill(&target.pod).await?;
     }
 
     let (published, delivered) = until("enough messages", SOON, async || {

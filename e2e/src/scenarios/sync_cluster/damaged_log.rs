@@ -16,6 +16,7 @@ use crate::faults::target::Target;
 use crate::load::RETRY_DEADLINE;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, exclusive};
+use crate::told::Told;
 use crate::wait::{throughout, until};
 
 const SOON: Duration = Duration::from_mins(1);
@@ -56,6 +57,7 @@ pub(super) async fn one_of_three(stage: Stage) -> Result<()> {
     println!("    replaced after {:.1?}", started.elapsed());
     let log = stage.log(&cluster.pod(victim)).await?;
     ensure!(log.contains("damaged"), "the member did not log the damage:\n{log}");
+    cluster.tells(Told::Event("FullCopy"), &[&cluster.pod(victim), "damaged"]).await?;
     loaded.wait_recovered(SOON).await?;
     loaded.load.stop().await?.check()
 }
@@ -68,6 +70,7 @@ pub(super) async fn single(stage: Stage) -> Result<()> {
     let restarted = damage(&cluster, 0).await?;
     let parts = ["log-", "offset", "no other copy"];
     cluster.condition_message("Ready", "False", "MemberBlocked", &parts, SOON).await?;
+    cluster.tells(Told::Ready, &[&cluster.pod(0), "no other copy"]).await?;
     let client = cluster.member(0).await?;
     throughout("the member stays blocked and running", OBSERVED, async || {
         let report = cluster.report(0).await?;

@@ -35,7 +35,7 @@ pub(super) async fn killed_and_deleted(stage: Stage) -> Result<()> {
     let back = stage.wait_pod(&lost.pod, Some(&lost), SOON).await?;
     ensure!(back.uid == lost.uid, "the pod was replaced instead of its container");
     loaded.wait_recovered(READY_DEADLINE).await?;
-    loaded.cluster.tells(Told::Event("ServerCrashed"), &[&lost.pod, "code 137"]).await?;
+    loaded.cluster.tells_of_kill(&lost.pod).await?;
 
     let delete = async |target: &Target| {
         Ok(stage.api::<Pod>().delete(&target.pod, &DeleteParams::default()).await.map(drop)?)

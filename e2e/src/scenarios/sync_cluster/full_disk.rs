@@ -12,6 +12,7 @@ use crate::faults::volume::SmallVolumes;
 use crate::faults::{Fault, process};
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, exclusive, name_in};
+use crate::told::Told;
 use crate::wait::until;
 
 const MEMBERS: u16 = 3;
@@ -74,6 +75,9 @@ async fn all_full(cluster: &Cluster, client: &SyncClient, mut held: HeldLocks) -
         held.acquire_again(client).await
     })
     .await?;
+    cluster
+        .tells(Told::Degraded, &["locks-0, locks-1 and locks-2 are nearly full", "spec.storage.size"])
+        .await?;
     held.release(client).await?;
     client.release_owner("newcomer").await.context("release all locks of an owner")?;
     for fault in full {

@@ -77,7 +77,7 @@ async fn life(stage: &Stage, prometheus: &Prometheus) -> Result<()> {
     prometheus.wait_for_series("sum(prometheus_rule_evaluation_failures_total) == 0", 1, GONE).await
 }
 
-/// In the namespace of the bucket.
+/// The resource that is backed up and restored runs in the namespace of the bucket.
 async fn back_up_and_restore(stage: &Stage) -> Result<()> {
     let (bucket, server) = Bucket::beside(stage, false).await?;
     bucket.publish(&server.stage).await?;

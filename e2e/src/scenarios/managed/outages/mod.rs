@@ -66,7 +66,8 @@ async fn in_zones<C: Client>(stage: &Stage, workers: &[String]) -> Result<()> {
     let in_turn = async {
         outages.serves("at first", Duration::ZERO).await?;
         outages.without_operator().await.context("the outage of the operator")?;
-        outages.without(&dns.pod, DNS_OUTAGE).await.context("the outage of DNS")?;
+        let killed = outages.without(&dns.pod, DNS_OUTAGE).await.context("the outage of DNS")?;
+        cluster.tells_of_kill(&killed.pod).await?;
         outages
             .without(&api_server(stage).await?, API_OUTAGE)
             .await
@@ -147,8 +148,9 @@ impl<C: Client> Outages<'_, C> {
         self.recovers().await
     }
 
-    /// Pauses a server, so that requests to it hang. A killed member may need that server to join again.
-    async fn without(&self, server: &Target, time: Duration) -> Result<()> {
+    /// Pauses a server, so that requests to it hang. Returns a member that it kills meanwhile, and that may need that server
+    /// to join again.
+    async fn without(&self, server: &Target, time: Duration) -> Result<Target> {
         let member = self.member().await?;
         let outage = process::pause(server).await?;
         self.serves(&format!("without {}", server.pod), time).await?;
@@ -158,7 +160,8 @@ impl<C: Client> Outages<'_, C> {
 
         outage.heal().await?;
         self.cluster.stage.wait_pod(&member.pod, Some(&member), DEADLINE).await?;
-        self.recovers().await
+        self.recovers().await?;
+        Ok(member)
     }
 
     async fn member(&self) -> Result<Target> {
