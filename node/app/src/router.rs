@@ -98,7 +98,7 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let (member, probes) = if votes {
         let (token_file, admin) = (
             router.topology_token_file,
-            backups.backups.routes(coordinator).merge(reachability).merge(move_routes(mover)),
+            backup_routes(&backups, coordinator).merge(reachability).merge(move_routes(mover)),
         );
         (Some(quartet_topology::start_with_routes(member, token_file, metrics, admin).await?), Vec::new())
     } else {
@@ -140,6 +140,12 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
 
 async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
+}
+
+fn backup_routes(options: &BackupOptions, coordinator: BackupCoordinator) -> axum::Router {
+    let routes = options.backups.routes(coordinator.clone());
+    let report = move || std::future::ready(axum::Json(coordinator.standby()));
+    routes.route(quartet_client::backup::standby::PATH, axum::routing::get(report))
 }
 
 fn move_routes(mover: Arc<Mover>) -> axum::Router {

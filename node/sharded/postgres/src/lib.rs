@@ -15,6 +15,7 @@
 //! | `tunnel` | connects a standby to its primary, also while DNS fails |
 //! | `slots` | WAL for instances that are away |
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
+//! | `restore` | the first data from a backup, and a standby that follows an archive |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
 //! | `output` | PostgreSQL's log |
 //! | `schema`, `passwords`, `rights` | databases, users, and what these may do |
@@ -37,6 +38,7 @@ mod passwords;
 mod prober;
 mod reporter;
 mod reserve;
+mod restore;
 mod rights;
 mod run;
 mod schema;

@@ -28,6 +28,7 @@ use crate::decide::{self, Situation, Step};
 use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
+use crate::restore::RestoreState;
 use crate::rights::Revocations;
 use crate::run::Options;
 use crate::server::{Server, waits_for_wal};
@@ -74,6 +75,7 @@ pub(crate) struct Parts {
     pub(crate) programs: Programs,
     pub(crate) children: Children,
     pub(crate) volume: Volume,
+    pub(crate) restore: RestoreState,
     pub(crate) inputs: watch::Receiver<Inputs>,
     pub(crate) facts: watch::Sender<Facts>,
     pub(crate) status: watch::Receiver<Status>,

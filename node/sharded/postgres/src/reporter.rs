@@ -198,13 +198,15 @@ impl Reporter {
         let released =
             facts.released.filter(|released| released.term == known.term && facts.server.is_none());
         let error = self.options.backups.restore_error().unwrap_or_default();
+        // Only the first instance of a standby database has data, so the first election must wait for no other.
+        let is_alone = self.options.backups.standby().is_some() && self.memory.saved().system == 0;
         Report {
             shard: self.options.shard,
             id: self.id,
             boot: self.boot,
             sequence,
             address: self.options.address.clone(),
-            instances: settings.instances,
+            instances: if is_alone { 1 } else { settings.instances },
             sync: settings.mode == Mode::Sync,
             term: known.term,
             system: facts.system,

@@ -23,6 +23,7 @@ use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
 use crate::memory::MemoryFile;
 use crate::reporter::{Facts, Reporter, Status};
+use crate::restore::RestoreState;
 use crate::service::{self, ServiceState};
 use crate::sql::{Local, socket};
 use crate::tools::{Programs, ToolError};
@@ -170,12 +171,14 @@ pub async fn run_with_shared_memory(
         fence: fence.clone(),
         local: local.clone(),
     };
-    let state = ServiceState::new(report, drain, status.clone(), local.clone());
+    let restore = RestoreState::open(Arc::clone(&options))?;
+    let state = ServiceState::new(options.backups.clone(), report, drain, status.clone(), local.clone());
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
         let more = archiver
             .routes()
+            .merge(restore.route())
             .merge(contents::route(options.data.clone()))
             .merge(options.backups.journal().route());
         let router = service::admin(state, more, port.token_file.clone());
@@ -192,6 +195,7 @@ pub async fn run_with_shared_memory(
         programs,
         children,
         volume,
+        restore,
         inputs,
         facts: facts_sender,
         status,

@@ -10,6 +10,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use quartet_backup::Backups;
 use quartet_client::database::{Drain, InstanceReport, InstanceState};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, metrics, routes, token};
@@ -22,6 +23,7 @@ use crate::statistics::Statistics;
 
 #[derive(Clone)]
 pub(crate) struct ServiceState {
+    backups: Backups,
     instance: watch::Receiver<InstanceReport>,
     drain: watch::Sender<Option<Instant>>,
     status: watch::Receiver<Status>,
@@ -30,12 +32,13 @@ pub(crate) struct ServiceState {
 
 impl ServiceState {
     pub(crate) fn new(
+        backups: Backups,
         instance: watch::Receiver<InstanceReport>,
         drain: watch::Sender<Option<Instant>>,
         status: watch::Receiver<Status>,
         local: Local,
     ) -> Self {
-        Self { instance, drain, status, statistics: Arc::new(Statistics::new(local)) }
+        Self { backups, instance, drain, status, statistics: Arc::new(Statistics::new(local)) }
     }
 }
 
@@ -66,6 +69,10 @@ async fn ready(State(state): State<ServiceState>) -> Result<&'static str, Refusa
     let instance = state.instance.borrow().clone();
     match instance.state {
         InstanceState::Primary | InstanceState::Standby => Ok("ready\n"),
+        // A standby database stays so for months, and must not hold up updates and evictions.
+        InstanceState::Initialising | InstanceState::Empty if state.backups.standby().is_some() => {
+            Ok("ready\n")
+        }
         state => {
             let why = instance.message.unwrap_or_default();
             Err(Refusal::unavailable("not_ready", format!("the instance is {state:?}. {why}")))

@@ -65,6 +65,10 @@ const STATE_FILE: &str = "manager/memory.json";
 const REWINDING: &str = "manager/rewinding";
 /// New data that is not complete yet.
 const NEW: &str = "new";
+/// The data of a restore. Unlike [`NEW`], it is kept across restarts.
+pub(crate) const RESTORED: &str = "restore";
+/// WAL that a restore has fetched, and has not given to PostgreSQL yet.
+pub(crate) const SPOOL: &str = "restore-wal";
 /// Complete new data that has not replaced the old data yet.
 const READY: &str = "ready";
 const OLD: &str = "old";
@@ -91,6 +95,7 @@ impl Volume {
         // Processes of a previous manager. No fence watches their lease.
         kill_all(&volume.pgdata());
         kill_all(&volume.root.join(NEW));
+        kill_all(&volume.root.join(RESTORED));
         volume.finish_replacement()?;
         volume.make_room(children).await;
         volume.save(|saved| saved.boots += 1)?;
@@ -152,12 +157,7 @@ impl Volume {
     pub(crate) fn create_new(&self) -> Result<PathBuf, VolumeError> {
         let path = self.root.join(NEW);
         kill_all(&path);
-        writing(&path, || {
-            remove(&path)?;
-            fs::create_dir(&path)?;
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o700))?;
-            self.programs.set_owner(&path)
-        })?;
+        writing(&path, || create_empty(&path, &self.programs))?;
         Ok(path)
     }
 
@@ -171,10 +171,15 @@ impl Volume {
 
     /// Replaces the old data with the complete new data.
     pub(crate) fn activate_new(&self) -> Result<(), VolumeError> {
+        self.activate(NEW)
+    }
+
+    /// The same for the data in this folder of the volume.
+    pub(crate) fn activate(&self, folder: &str) -> Result<(), VolumeError> {
         let ready = self.root.join(READY);
         writing(&ready, || {
             remove(&ready)?;
-            fs::rename(self.root.join(NEW), &ready)?;
+            fs::rename(self.root.join(folder), &ready)?;
             self.sync("")
         })?;
         self.finish_replacement()
@@ -185,6 +190,8 @@ impl Volume {
         let (data, ready, old) = (self.pgdata(), self.root.join(READY), self.root.join(OLD));
         writing(&data, || {
             if ready.try_exists()? {
+                remove(&self.root.join(RESTORED))?;
+                remove(&self.root.join(SPOOL))?;
                 remove(&old)?;
                 if data.try_exists()? {
                     fs::rename(&data, &old)?;
@@ -260,6 +267,14 @@ impl Volume {
     fn sync(&self, folder: &str) -> io::Result<()> {
         File::open(self.root.join(folder))?.sync_all()
     }
+}
+
+/// Replaces a directory with an empty one that only PostgreSQL can use.
+pub(crate) fn create_empty(path: &Path, programs: &Programs) -> io::Result<()> {
+    remove(path)?;
+    fs::create_dir(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o700))?;
+    programs.set_owner(path)
 }
 
 /// The default only if the file does not exist.

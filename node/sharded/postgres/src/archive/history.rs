@@ -5,7 +5,7 @@ use quartet_client::database::Lsn;
 
 use crate::wal::SEGMENT_BYTES;
 
-pub(super) struct History {
+pub(crate) struct History {
     pub(super) timeline: u32,
     /// The earlier timelines with their ends, oldest first.
     earlier: Vec<(u32, u64)>,
@@ -13,7 +13,7 @@ pub(super) struct History {
 
 impl History {
     /// `text`: the history file of `timeline`.
-    pub(super) fn parse(timeline: u32, text: &str) -> Self {
+    pub(crate) fn parse(timeline: u32, text: &str) -> Self {
         let entry = |line: &str| {
             let mut words = line.split_whitespace();
             Some((words.next()?.parse().ok()?, words.next()?.parse::<Lsn>().ok()?.0))
@@ -30,7 +30,7 @@ impl History {
     }
 
     /// The file of the segment that starts here. A segment in which a timeline ends belongs to the next one.
-    pub(super) fn segment(&self, start: u64) -> String {
+    pub(crate) fn segment(&self, start: u64) -> String {
         let earlier = self.earlier.iter().find(|(_, until)| start + SEGMENT_BYTES <= *until);
         let timeline = earlier.map_or(self.timeline, |(timeline, _)| *timeline);
         format!("{timeline:08X}{:08X}{:08X}", start >> 32, (start & 0xFFFF_FFFF) / SEGMENT_BYTES)

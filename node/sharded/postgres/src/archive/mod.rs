@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
+pub(crate) use history::History;
 pub(crate) use push::failed;
 use quartet_archive::store::Store;
 use quartet_archive::{Base, Job, PATH, Report, Task, location};
@@ -20,7 +21,7 @@ use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 use quartet_topology::message::Role;
-pub(crate) use repository::{Instance, Repository, cause};
+pub(crate) use repository::{Instance, Repository};
 use tokio::sync::watch;
 
 use crate::fence::Fence;

@@ -16,8 +16,9 @@ use crate::sql::{self, Local};
 use crate::tools::Programs;
 
 const PROGRAM: &str = "pgbackrest";
+const RESTORE: &str = "restore";
 const ERROR_CHARS_MAX: usize = 400;
-/// How long a job may run without a successful request. A checkpoint, or syncing the restored files, can take minutes.
+/// How long a job may run without a successful request. A checkpoint can take minutes.
 const IDLE_MAX: Duration = Duration::from_mins(15);
 
 /// The manager archives WAL and checks the archive itself, and the routers decide which backups are kept. The relay
@@ -94,11 +95,6 @@ impl Repository {
         Ok(Self { instance, cluster: cluster.clone(), upstream, _relay: relay, config })
     }
 
-    /// Why a request was given up. pgBackRest does not know the cause.
-    pub(crate) fn failure(&self) -> Option<Error> {
-        self.upstream.failure()
-    }
-
     pub(super) async fn create(&self, stanza: &Stanza) -> Result<(), Error> {
         self.run(stanza, "stanza-create", &self.server()).await
     }
@@ -121,17 +117,18 @@ impl Repository {
         Ok(Base { bytes: store.contents(&label).await?.bytes(), label })
     }
 
-    /// Checks every file, and writes no settings for the recovery.
+    /// Checks every file, downloads only those that differ, and writes no settings for the recovery.
     pub(crate) async fn restore(&self, stanza: &Stanza, base: &Base) -> Result<(), Error> {
-        let arguments = [self.data(), format!("--set={}", base.label), "--type=preserve".into()];
-        self.run(stanza, "restore", &arguments).await
-    }
-
-    /// The value of PostgreSQL's `restore_command`.
-    pub(crate) fn restore_command(&self, stanza: &Stanza) -> String {
-        let quoted = |word: &String| format!("'{}'", word.replace('\'', r"'\''").replace('%', "%%"));
-        let words: Vec<_> = self.common(stanza).iter().chain([&self.data()]).map(quoted).collect();
-        format!("{PROGRAM} {} archive-get %f \"%p\"", words.join(" "))
+        // No server needs the CPUs yet, and each process mostly waits for the bucket.
+        let processes = std::thread::available_parallelism().map_or(0, |cpus| 2 * cpus.get()).clamp(4, 8);
+        let arguments = [
+            self.data(),
+            format!("--set={}", base.label),
+            format!("--process-max={processes}"),
+            "--type=preserve".into(),
+            "--delta".into(),
+        ];
+        self.run(stanza, RESTORE, &arguments).await
     }
 
     async fn run(&self, stanza: &Stanza, name: &str, arguments: &[String]) -> Result<(), Error> {
@@ -143,9 +140,11 @@ impl Repository {
         if let Ok(version) = std::fs::read_to_string(data.join("PG_VERSION")) {
             command.env("PGOPTIONS", sql::options(&version));
         }
+        // A restore can compare files for hours without a request. pgBackRest itself ends a process that hangs.
+        let idle_max = if name == RESTORE { Duration::MAX } else { IDLE_MAX };
         let why = tokio::select! {
             biased;
-            error = self.upstream.fails(IDLE_MAX) => error.to_string(),
+            error = self.upstream.fails(idle_max) => error.to_string(),
             ended = crate::tools::output(children, &mut command) => match ended {
                 Ok((status, ..)) if status.success() => return Ok(()),
                 Ok((status, _, errors)) => cause(&errors).unwrap_or_else(|| status.to_string()),
@@ -177,7 +176,7 @@ impl Drop for Repository {
 }
 
 /// The first error in pgBackRest's output, without the requests and responses that follow it.
-pub(crate) fn cause(output: &str) -> Option<String> {
+fn cause(output: &str) -> Option<String> {
     let lines = output.split_once("ERROR: ")?.1.lines().take(2).map(str::trim);
     let lines = lines.take_while(|line| !line.starts_with("***") && !line.starts_with("HINT"));
     Some(lines.collect::<Vec<_>>().join(" ").chars().take(ERROR_CHARS_MAX).collect())

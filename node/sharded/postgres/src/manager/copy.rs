@@ -51,10 +51,8 @@ fn lacked_room(output: &str) -> bool {
 
 impl Manager {
     pub(super) async fn initialise(&mut self) -> Result<(), StepError> {
-        if self.parts.options.backups.restore().is_some() && !crate::moves::is_moved(self.parts.options.shard)
-        {
-            self.restore().await;
-            return Ok(());
+        if self.must_restore() {
+            return self.restore().await;
         }
         let new = self.parts.volume.create_new()?;
         let password = self.parts.inputs.borrow().internal_password().to_owned();

@@ -5,6 +5,7 @@
 mod archives;
 mod point;
 mod source;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -16,6 +17,7 @@ use quartet_archive::point::{Details, Point};
 use quartet_archive::store::Checked;
 use quartet_archive::{Stanza, location};
 use quartet_backup::{Backups, Error, Folder, Reader, Target, catalog};
+use quartet_client::backup::standby::StandbyReport;
 use quartet_security::MemberHttp;
 use quartet_topology::client::{Access, TopologyClient, TopologyError};
 use tokio::sync::watch;
@@ -25,6 +27,7 @@ use crate::server::inputs::Inputs;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const WAITING_INTERVAL: Duration = Duration::from_secs(15);
+const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A point between backups is given up if no WAL is archived for this time.
 const POINT_RETRY_PERIOD: Duration = Duration::from_mins(1);
@@ -50,6 +53,7 @@ pub struct BackupCoordinator {
     topology: TopologyClient,
     http: MemberHttp,
     state: Arc<Mutex<State>>,
+    standby: watch::Sender<StandbyReport>,
 }
 
 #[derive(Default)]
@@ -70,12 +74,20 @@ struct State {
 impl BackupCoordinator {
     /// If the database is being restored, the router refuses clients until [`Self::run`] has seen all shards.
     pub fn new(router: Arc<Router>, options: BackupOptions) -> Result<Self, TopologyError> {
-        router.shared().restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
+        router.shared().restoring.store(is_restoring(&options.backups), Ordering::Relaxed);
         let security = router.shards().topology.security.clone();
         let topology = TopologyClient::with_security(security.clone())?;
         let http =
             MemberHttp::new(security, |http| http.timeout(REQUEST_TIMEOUT)).map_err(TopologyError::Client)?;
-        Ok(Self { router, options, inputs: None, topology, http, state: Arc::default() })
+        Ok(Self {
+            router,
+            options,
+            inputs: None,
+            topology,
+            http,
+            state: Arc::default(),
+            standby: watch::Sender::default(),
+        })
     }
 
     /// Their version of PostgreSQL replaces that of the options.
@@ -86,7 +98,7 @@ impl BackupCoordinator {
 
     /// Runs as long as the router. `makes_points`: some of the routers are enough for that.
     pub async fn run(self, makes_points: bool) {
-        self.wait_for_restore().await;
+        self.wait_for_restore(makes_points).await;
         if !makes_points {
             return;
         }
@@ -108,11 +120,19 @@ impl BackupCoordinator {
         }
     }
 
-    /// Passes the errors of the instances on to the operator.
-    async fn wait_for_restore(&self) {
+    /// Passes the errors of the instances on to the operator. `runs_rounds`: those of a standby.
+    async fn wait_for_restore(&self, runs_rounds: bool) {
         let (backups, shards) = (&self.options.backups, self.router.shards().settings.borrow().shards);
         let has_all = || (0..shards).all(|shard| self.router.shards().topology.primary(shard).is_some());
-        while backups.restore().is_some() && !has_all() {
+        while is_restoring(backups) && !has_all() {
+            if let Some(standby) = backups.standby() {
+                if runs_rounds {
+                    self.run_standby_round(standby.promote).await;
+                }
+                tokio::time::sleep(STANDBY_INTERVAL).await;
+                continue;
+            }
+
             let access = self.options.access.borrow().clone();
             if let Ok(overview) = self.topology.overview(&access).await {
                 let mut reports =
@@ -123,6 +143,12 @@ impl BackupCoordinator {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        let until = self.standby().until;
+        self.standby.send_replace(StandbyReport {
+            until,
+            is_promoted: has_all(),
+            ..StandbyReport::default()
+        });
         backups.set_restore_error(None);
         self.router.shared().restoring.store(false, Ordering::Relaxed);
     }
@@ -177,6 +203,10 @@ impl BackupCoordinator {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_restoring(backups: &Backups) -> bool {
+    backups.restore().is_some() || backups.standby().is_some()
 }
 
 /// Also one with damaged pages: it can be restored by its name, and the next would have them, too.
