@@ -26,7 +26,7 @@ use crate::server::install::end_of;
 use crate::server::provider::{link_plugins, plugin_arguments};
 use crate::server::{Children, PROGRAM, id, installed};
 use crate::unreplicated::ddl::settings::Sessions;
-use crate::unreplicated::ddl::{self, Question, proposal};
+use crate::unreplicated::ddl::{self, Answer, Question};
 use crate::unreplicated::majority::UNCONFIRMED;
 
 /// The trial must end before the startup probe of a member's pod fails.
@@ -217,10 +217,12 @@ async fn answer_library(listener: UnixListener, folder: &Path) -> Result<(), Fai
 
 /// Acts as a manager does, but without its checks.
 async fn answer(mut stream: UnixStream, sessions: &Sessions, folder: &Path) -> Result<(), Failure> {
-    let mut answer = Vec::new();
+    let mut answer = Answer::Proceed;
     match Question::read(&mut stream).await? {
         Question::Propose(proposal) => {
-            answer = proposal::encode(proposal.unchecked(&sessions.settings(proposal.client)));
+            answer = proposal
+                .unchecked(&sessions.settings(proposal.client))
+                .map_or_else(Answer::Refuse, Answer::Send);
         }
         Question::Set { client, text } => _ = sessions.note_set(client, &text),
         Question::Local { client, .. } => {
@@ -234,7 +236,7 @@ async fn answer(mut stream: UnixStream, sessions: &Sessions, folder: &Path) -> R
         }
         _ => {}
     }
-    Ok(ddl::write_answer(&mut stream, &answer).await?)
+    Ok(answer.write(stream).await?)
 }
 
 impl Check {

@@ -37,19 +37,20 @@
 //!
 //! # The other modules
 //!
-//! [`question`] has the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the statement's
-//! binary log events with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`].
+//! [`question`] and [`answer`] have the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the
+//! statement's binary log events with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`].
 //! [`time_zone`] finds the session's time zone.
 //!
 //! The managers also ask each other over HTTP: see `PATH` in [`outcome`], [`rows`] and [`history`].
 
+mod answer;
 mod checks;
 mod definition;
 pub(super) mod history;
 mod imported;
 mod local;
 pub(crate) mod outcome;
-pub(crate) mod proposal;
+mod proposal;
 mod question;
 pub(super) mod rows;
 pub(crate) mod settings;
@@ -69,8 +70,8 @@ use tokio::time::sleep;
 use super::Unreplicated;
 use crate::error::chain;
 use crate::server::config::SOCKET;
-pub(crate) use question::{Client, Question, write_answer};
-use question::{acknowledge_if, encode_encloses, encode_refusal};
+pub(crate) use answer::Answer;
+pub(crate) use question::{Client, Question};
 use settings::Sessions;
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -113,52 +114,48 @@ impl Unreplicated {
         // The library closes the connection if `KILL` ends its wait. That is possible only during `Propose`.
         let answer = tokio::select! {
             answer = self.answer_question(question, &sessions) => answer,
-            _closed = stream.read_u8() => None,
+            _closed = stream.read_u8() => Answer::HangUp,
         };
 
-        match answer {
-            Some(answer) => write_answer(&mut stream, &answer).await,
-            None => Ok(()),
-        }
+        answer.write(stream).await
     }
 
-    /// `None` closes the connection without an answer. [`question`] says what the library does then.
-    async fn answer_question(&self, question: Question, sessions: &Sessions) -> Option<Vec<u8>> {
+    async fn answer_question(&self, question: Question, sessions: &Sessions) -> Answer {
         match question {
             Question::Propose(proposal) => {
                 if !self.has_majority(NOT_SENT).await {
-                    return None;
+                    return Answer::HangUp;
                 }
                 let settings = sessions.settings(proposal.client);
-                Some(proposal::encode(self.review(&proposal, &settings).await))
+                self.review(&proposal, &settings).await.map_or_else(Answer::Refuse, Answer::Send)
             }
             Question::Begin { id, client, events } => {
                 let checked = self.begin(id, client, &events, &sessions.settings(client)).await;
-                Some(encode_refusal(checked.err().as_deref()))
+                Answer::unless_refused(checked.err())
             }
-            // An empty answer lets this member run the statement.
-            Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
+            Question::Apply(id) => self.error_of_origin(id).await.map_or(Answer::Proceed, Answer::Skip),
             Question::Confirm(id) => {
                 self.outcomes.record_end(id, None);
-                acknowledge_if(self.has_majority(id.seqno).await)
+                Answer::proceed_if(self.has_majority(id.seqno).await)
             }
             Question::Failed { id, history, events, error } => {
                 let is_recorded = self.record_failure(id, history, &events, error).await;
                 self.await_stable_group().await;
-                acknowledge_if(is_recorded)
+                Answer::proceed_if(is_recorded)
             }
 
             Question::Set { client, text } => {
                 self.record_set(sessions, client, &text).await;
-                Some(Vec::new())
+                Answer::Proceed
             }
-            Question::Encloses { text } => Some(encode_encloses(settings::encloses(&text))),
+            Question::Encloses { text } if settings::encloses(&text) => Answer::Encloses,
+            Question::Encloses { .. } => Answer::Proceed,
             Question::Local { client, text, is_routine } => {
-                Some(encode_refusal(self.refuse_local(client, &text, is_routine).await))
+                Answer::unless_refused(self.refuse_local(client, &text, is_routine).await)
             }
-            Question::Dropped(table) => acknowledge_if(self.drop_everywhere(&table).await),
+            Question::Dropped(table) => Answer::proceed_if(self.drop_everywhere(&table).await),
             Question::History { client, text, table } => {
-                Some(encode_refusal(self.refuse_deletion(client, &text, &table).await.as_deref()))
+                Answer::unless_refused(self.refuse_deletion(client, &text, &table).await)
             }
             Question::Follow { position } => self.answer_follow(&position).await,
         }
@@ -171,14 +168,14 @@ impl Unreplicated {
         }
     }
 
-    /// The statement that moves the consumer to its place in this member's binary log. Empty if it need not move.
-    async fn answer_follow(&self, position: &str) -> Option<Vec<u8>> {
+    /// Moves the consumer to its place in this member's binary log.
+    async fn answer_follow(&self, position: &str) -> Answer {
         match self.place_consumer(position).await {
-            Ok(Some(placed)) => Some(format!("SET @slave_connect_state = _binary'{placed}'").into_bytes()),
-            Ok(None) => Some(Vec::new()),
+            Ok(Some(placed)) => Answer::MoveConsumer(placed.to_string()),
+            Ok(None) => Answer::Proceed,
             Err(error) => {
                 tracing::warn!(error = chain(&*error), "cannot find a consumer's place in the binary log");
-                None
+                Answer::HangUp
             }
         }
     }

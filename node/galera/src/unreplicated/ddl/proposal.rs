@@ -42,14 +42,6 @@ pub(crate) struct Proposal {
 /// The events for the other members, or the error message for the client.
 type Reviewed = Result<Vec<u8>, String>;
 
-/// The answer to a proposal. Its last byte is 1 after events, and 0 after an error message, which makes that a C string.
-pub(crate) fn encode(reviewed: Reviewed) -> Vec<u8> {
-    let is_accepted = reviewed.is_ok();
-    let mut answer = reviewed.unwrap_or_else(String::into_bytes);
-    answer.push(is_accepted.into());
-    answer
-}
-
 impl Unreplicated {
     /// Answers [`super::Question::Propose`].
     pub(super) async fn review(&self, proposal: &Proposal, settings: &Settings) -> Reviewed {

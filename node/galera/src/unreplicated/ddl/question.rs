@@ -13,8 +13,8 @@
 //!
 //! The UUIDs and the seqno are zero unless the question has a [`StatementId`].
 //!
-//! The answer also follows its length, in 8 bytes. An empty answer is not the same as none. There is none if the manager
-//! closes the connection or cannot be reached:
+//! The [answer](super::Answer) also follows its length, in 8 bytes. There is none if the manager hangs up or cannot be
+//! reached:
 //!
 //! | question | without an answer, the library |
 //! |---|---|
@@ -28,7 +28,7 @@
 
 use std::io;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
@@ -141,26 +141,6 @@ impl Client {
             names_definers: names_definers != 0,
         })
     }
-}
-
-pub(crate) async fn write_answer(stream: &mut UnixStream, answer: &[u8]) -> io::Result<()> {
-    stream.write_u64_le(answer.len() as u64).await?;
-    stream.write_all(answer).await
-}
-
-/// The answer to a question that can refuse its statement: nothing, or the error message for the client as a C string.
-pub(super) fn encode_refusal(refusal: Option<&str>) -> Vec<u8> {
-    refusal.map(|message| format!("{message}\0").into_bytes()).unwrap_or_default()
-}
-
-/// The answer to [`Question::Encloses`]. Only an empty one means "no".
-pub(super) fn encode_encloses(encloses: bool) -> Vec<u8> {
-    if encloses { vec![1] } else { Vec::new() }
-}
-
-/// An empty answer if the manager has done what was asked. Otherwise no answer.
-pub(super) fn acknowledge_if(is_done: bool) -> Option<Vec<u8>> {
-    is_done.then(Vec::new)
 }
 
 async fn read_uuid(stream: &mut UnixStream) -> io::Result<Uuid> {
