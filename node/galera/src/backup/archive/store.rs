@@ -18,7 +18,7 @@ use quartet_backup::{Error, Folder};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
 use super::point::Point;
@@ -194,13 +194,14 @@ impl Store {
         window: &mut Window,
     ) -> Result<(), Error> {
         let mut stored = Stored { from, to, chunks: Vec::new(), sequences, end: Vec::new() };
-        let mut uploads = JoinSet::new();
+        let mut uploads = JoinSet::<Result<(usize, String, Duration), Error>>::new();
         let mut has_ended = false;
         while !has_ended || !uploads.is_empty() {
             if has_ended || uploads.len() >= window.0 {
                 let Some(uploaded) = uploads.join_next().await else { break };
-                let took: Result<Duration, Error> = uploaded.map_err(|error| failed(&error))?;
-                window.record_upload(took?);
+                let (number, sum, took) = uploaded.map_err(|error| failed(&error))??;
+                stored.chunks[number] = sum;
+                window.record_upload(took);
                 continue;
             }
 
@@ -211,9 +212,10 @@ impl Store {
             if bytes == 0 || (has_ended && stored.chunks.is_empty()) {
                 stored.end = chunk;
             } else {
-                let sum = checksum(&chunk);
-                stored.chunks.push(sum.clone());
-                uploads.spawn(self.clone().put_chunk(from, sum, chunk));
+                let (store, number, began) = (self.clone(), stored.chunks.len(), Instant::now());
+                stored.chunks.push(String::new());
+                uploads
+                    .spawn(async move { Ok((number, store.put_chunk(from, chunk).await?, began.elapsed())) });
             }
         }
 
@@ -226,13 +228,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns how long it took.
-    async fn put_chunk(self, from: Timestamp, sum: String, content: Vec<u8>) -> Result<Duration, Error> {
-        let began = Instant::now();
+    /// Returns its checksum.
+    async fn put_chunk(&self, from: Timestamp, content: Vec<u8>) -> Result<String, Error> {
+        let summed = spawn_blocking(move || (checksum(&content), content)).await;
+        let (sum, content) = summed.map_err(|error| failed(&error))?;
         if let Err(error) = self.0.put(&format!("{}.{sum}", key(from)), content).await {
             self.chunk(from, &sum).await.map_err(|_| error)?;
         }
-        Ok(began.elapsed())
+        Ok(sum)
     }
 
     /// The pieces between these points, in order. Requests are tasks, so that they continue while the caller is busy.
