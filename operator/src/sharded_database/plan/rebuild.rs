@@ -122,6 +122,11 @@ fn wait_for_shard(
     number: u16,
     shard: &Shard,
 ) -> Option<Plan> {
+    if valid.standby.is_some() {
+        // Its data is on the first instance, which reports Empty until a topology tells it to continue.
+        return None;
+    }
+
     let (set, members) = (valid.shard(number).name, &shard.members);
     let leaving = members.pods.range(valid.instances..).map(|(ordinal, _)| *ordinal);
     let all = (0..valid.instances).chain(leaving.filter(|k| members.claims.get(k).is_some_and(is_bound)));

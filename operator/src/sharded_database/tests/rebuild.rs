@@ -165,3 +165,15 @@ fn the_rebuild_ends_wherever_the_operator_is_killed_and_more_volumes_are_lost() 
         assert!(cluster.settled().is_of(3), "seed {seed}");
     }
 }
+
+#[test]
+fn the_rebuild_of_a_standby_waits_for_no_instance() {
+    let mut cluster = running(1).wiped(0).later();
+    let restore = json!({"startedAt": "2026-01-01T00:00:00Z", "standby": true});
+    cluster.resource.status.as_mut().unwrap().backup.restore = serde_json::from_value(restore).unwrap();
+    for shard in &mut cluster.own.state {
+        shard.reports = [(0, super::instance(0, InstanceState::Empty, 0))].into();
+    }
+
+    assert_eq!(cluster.settled().status().former_cluster_ids.len(), 1);
+}
