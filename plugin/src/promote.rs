@@ -26,6 +26,10 @@ pub(crate) async fn run(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accept_lo
         return recover(&resource, dialog, pod, accept_loss).await;
     }
 
+    ensure!(
+        !resource.is_standby(),
+        "{resource} is a standby, whose shards are promoted together: set spec.restore.follow to false"
+    );
     let (number, shard) =
         resource.shard_of(pod).with_context(|| format!("{pod} is not an instance of a serving shard"))?;
     match &shard.primary {

@@ -17,6 +17,7 @@ pub(crate) async fn backup(resource: &Resource, dialog: &Dialog) -> Result<()> {
         resource.spec::<CommonSpec>()?.backup.is_some(),
         "{resource} has no bucket for backups; set spec.backup.s3"
     );
+    ensure!(!resource.is_standby(), "{resource} is a standby; its backups begin after its promotion");
     request(resource, BACKUP).await?;
 
     let check = async |now: &Resource| {

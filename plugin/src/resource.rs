@@ -145,6 +145,11 @@ impl Resource {
         T::deserialize(&self.object["spec"]).with_context(|| format!("cannot read the spec of {self}"))
     }
 
+    /// Whether it is a standby whose promotion is not complete.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.status.backup.standby().is_some()
+    }
+
     /// Whether the status describes the current spec.
     pub(crate) fn is_observed(&self) -> bool {
         self.status.observed_generation == self.metadata.generation

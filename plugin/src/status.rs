@@ -4,6 +4,8 @@ use std::io::{ErrorKind, Write};
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use quartet_crds::common::BackupStatus;
 use quartet_input::terminal;
 use serde_json::{Value, json};
 
@@ -42,6 +44,7 @@ pub(crate) async fn describe(resource: &Resource) -> Result<String> {
     let pods = if resource.is_ready() { resource.members().await.ok() } else { None };
     let parts = [
         headline(resource),
+        standby(&resource.status.backup, Timestamp::now()).unwrap_or_default(),
         pods.as_deref().and_then(contradiction).unwrap_or_default(),
         table(&progress::rows(&resource.object["status"]), &["task", "pod", "startedAt", "progress"]),
         table(conditions, &["type", "status", "reason", "message"]),
@@ -95,6 +98,16 @@ fn headline(resource: &Resource) -> String {
     }
 }
 
+/// The lag is by this machine's clock, so it also grows while no operator updates the status.
+fn standby(status: &BackupStatus, now: Timestamp) -> Option<String> {
+    let restore = status.standby().filter(|restore| restore.is_following())?;
+    let until = restore.replayed_until.as_ref()?.0;
+    let lag = SignedDuration::from_secs(now.duration_since(until).as_secs().max(0));
+    Some(format!(
+        "It is a standby, and serves no clients. A promotion keeps all writes until {until}, {lag:#} ago."
+    ))
+}
+
 /// Empty if the resource is not Degraded, or if Ready says the same.
 fn problem(resource: &Resource) -> String {
     let degraded = resource.explain("Degraded");
@@ -132,7 +145,7 @@ fn backups(resource: &Resource) -> String {
             format!(
                 "Backups: {}\n{}",
                 all.len(),
-                table(newest, &["name", "completedAt", "bytes", "verified"])
+                table(newest, &["name", "completedAt", "bytes", "verified", "base"])
             )
         }
     }
@@ -189,6 +202,18 @@ mod tests {
         ] {
             assert_eq!(line, format!("StorageCluster shop/files is {end}"));
         }
+    }
+
+    #[test]
+    fn a_standby_shows_its_lag_until_it_is_promoted() {
+        let (until, now) = ("2026-01-01T00:00:00Z", "2026-01-01T00:01:10.5Z".parse().unwrap());
+        let line = |promoted: Option<&str>| {
+            let restore =
+                json!({"startedAt": until, "standby": true, "replayedUntil": until, "promotedAt": promoted});
+            standby(&serde_json::from_value(json!({"restore": restore})).unwrap(), now)
+        };
+        assert!(line(None).unwrap().ends_with("until 2026-01-01T00:00:00Z, 1m 10s ago."));
+        assert_eq!(line(Some(until)), None);
     }
 
     #[test]

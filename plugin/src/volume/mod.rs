@@ -79,7 +79,13 @@ async fn consequences(resource: &Resource, pod: &str) -> Result<String> {
     let mut peers = resource.members().await?;
     peers.retain(|peer| name(peer) != pod && set_of(name(peer)) == set_of(pod));
     let down: Vec<_> = peers.iter().filter(|peer| !is_ready(peer)).map(name).collect();
-    if peers.is_empty() {
+    if resource.is_standby() && resource.shard_of(pod).is_some() && pod.ends_with("-0") {
+        lines.push(
+            "WARNING: it has the standby's only copy of this shard, and the bucket may no longer have its first \
+             backup. Create a second standby instead."
+                .to_owned(),
+        );
+    } else if peers.is_empty() {
         lines.push("WARNING: no other pod has a copy. All its data will be missing.".to_owned());
     } else if !down.is_empty() {
         lines.push(format!(
