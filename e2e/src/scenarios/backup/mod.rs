@@ -10,6 +10,7 @@ mod moves;
 mod refusals;
 mod sharded_database;
 pub(super) mod short;
+mod standby;
 pub mod steps;
 mod storage_cluster;
 mod sync_cluster;
@@ -41,6 +42,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the same with PostgreSQL 17 and pgvector: the nearest neighbors are found again";
     "sharded-move" = moves::run, server(POSTGRES_17), on_kind, exclusive, within_mins(25):
         "a blocked and canceled move; then more shards and version 17 amid transfers, with the operator killed";
+    "backup-standby" = standby::run, on_kind, within_mins(20):
+        "a standby follows through a failover and a kill; without source and bucket it is promoted, and the balances add up";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };

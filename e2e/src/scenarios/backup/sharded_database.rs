@@ -22,7 +22,7 @@ const SCHEMA: &str = "CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigi
     CREATE TABLE transfers (id bigint PRIMARY KEY, amount bigint NOT NULL);
     CREATE TABLE noise (id bigint PRIMARY KEY, value bytea)";
 /// The number of accounts on each shard.
-const ACCOUNTS: u32 = 10;
+pub(super) const ACCOUNTS: u32 = 10;
 const ROW_BYTES: usize = 1024;
 const BATCH: usize = 256;
 /// Between two looks at the status.
@@ -133,8 +133,14 @@ impl Saved for Transfers {
 }
 
 impl Transfers {
+    /// A restore must have these transfers too, and may have any other that was sent so far.
+    pub(super) fn require(&mut self, confirmed: impl IntoIterator<Item = u64>) {
+        self.confirmed.extend(confirmed);
+        self.last_before_time = self.last;
+    }
+
     /// Returns the confirmed ones. One with an unknown outcome is not repeated.
-    async fn transfer(&mut self, client: &mut Client) -> Result<Vec<u64>> {
+    pub(super) async fn transfer(&mut self, client: &mut Client) -> Result<Vec<u64>> {
         let mut confirmed = Vec::new();
         for _ in 0..TRANSFERS {
             let next = async || {
