@@ -87,6 +87,10 @@ impl Topology {
         self.wait(Instant::now() + self.primary_timeout, decided).await.unwrap_or(false)
     }
 
+    pub(crate) async fn is_replaced_within(&self, target: &Target, time: Duration) -> bool {
+        self.wait(Instant::now() + time, || self.is_replaced(target).then_some(())).await.is_some()
+    }
+
     /// Returns when the instance was replaced, or has been without its role for too long.
     pub(crate) async fn until_lost(&self, target: &Target, interval: Duration) -> io::Error {
         let mut seen = Instant::now();

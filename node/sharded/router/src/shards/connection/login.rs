@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use postgres_protocol::authentication::sasl;
+use postgres_protocol::authentication::sasl::{self, ScramSha256};
 use postgres_protocol::message::frontend;
 use quartet_client::database::INTERNAL_USER;
 use quartet_pgwire::{Backend, Field, Reader, SqlState, authentication, code_of, field_of};
 use quartet_security::resolver;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{QueryError, ServerConnection};
@@ -63,7 +64,10 @@ impl ServerConnection {
     ) -> Result<Self, QueryError> {
         let late =
             |_| io::Error::new(io::ErrorKind::TimedOut, format!("{} does not respond", target.address));
-        let stream = timeout(CONNECT_TIMEOUT, dial(&target.address)).await.map_err(late)??;
+        let stream = tokio::select! {
+            stream = timeout(CONNECT_TIMEOUT, dial(&target.address)) => stream.map_err(late)??,
+            true = topology.is_replaced_within(target, CONNECT_TIMEOUT) => return Err(target.lost().into()),
+        };
         // An overloaded primary needs long for a login, and no other instance can serve in its place.
         let is_primary = target.role == Role::Primary;
         let limit =
@@ -126,12 +130,12 @@ impl ServerConnection {
         frontend::startup_message([("user", &credentials.user[..])].into_iter().chain(options), &mut hello)?;
         instance.write(&hello).await?;
         let binding = sasl::ChannelBinding::unsupported();
-        let mut scram = sasl::ScramSha256::new(credentials.password.as_bytes(), binding);
+        let mut scram = ScramSha256::new(credentials.password.as_bytes(), binding);
         loop {
             let frame = instance.next().await?;
             let mut body = Reader::new(frame.body.clone());
             match frame.tag {
-                Backend::Authentication => instance.authenticate(&frame.body, &mut scram).await?,
+                Backend::Authentication => scram = instance.authenticate(&frame.body, scram).await?,
                 Backend::ParameterStatus => instance.set_parameter(frame.body)?,
                 Backend::KeyData => instance.process = (body.u32()?, body.u32()?),
                 Backend::ErrorResponse
@@ -154,24 +158,101 @@ impl ServerConnection {
     }
 
     /// Uses SCRAM-SHA-256, which the instance managers configure.
-    async fn authenticate(&mut self, body: &Bytes, scram: &mut sasl::ScramSha256) -> io::Result<()> {
+    async fn authenticate(&mut self, body: &Bytes, mut scram: ScramSha256) -> io::Result<ScramSha256> {
         let (kind, rest) = body.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
         let mut out = BytesMut::new();
         match u32::from_be_bytes(*kind) {
-            authentication::OK => return Ok(()),
+            authentication::OK => return Ok(scram),
             authentication::SASL => {
                 frontend::sasl_initial_response(sasl::SCRAM_SHA_256, scram.message(), &mut out)?;
             }
             authentication::SASL_CONTINUE => {
-                scram.update(rest)?;
+                // It hashes the password thousands of times. Other sessions must not wait for that.
+                let challenge = rest.to_vec();
+                scram = spawn_blocking(move || scram.update(&challenge).map(|()| scram)).await??;
                 frontend::sasl_response(scram.message(), &mut out)?;
             }
-            authentication::SASL_FINAL => return scram.finish(rest),
+            authentication::SASL_FINAL => return scram.finish(rest).map(|()| scram),
             _ => {
                 let why = format!("{} requested an unsupported authentication method", self.target.address);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
         }
-        self.write(&out).await
+        self.write(&out).await.map(|()| scram)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BufMut;
+    use futures::FutureExt;
+    use quartet_pgwire::Frontend;
+    use quartet_security::Security;
+    use quartet_topology::view::{Shard, View};
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpSocket};
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::wire::frames::Frames;
+
+    async fn error_of_login(server: &TcpListener, view: watch::Receiver<View>) -> String {
+        let address = server.local_addr().unwrap().to_string();
+        let target = Target { shard: 0, role: Role::Primary, term: 1, address };
+        let topology =
+            Topology { view, primary_timeout: Duration::from_mins(1), security: Security::default() };
+        let login = Credentials { user: "app".into(), password: "secret".into(), options: Vec::new() };
+        ServerConnection::connect(&target, &topology, &login).await.err().unwrap().describe()
+    }
+
+    #[tokio::test]
+    async fn the_wait_for_a_silent_address_ends_when_the_primary_changes() {
+        // Linux does not answer while a listener's queue is full.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let server = socket.listen(0).unwrap();
+        let _queued = TcpStream::connect(server.local_addr().unwrap()).await.unwrap();
+        let view = watch::Sender::<View>::default();
+        let mut login = Box::pin(error_of_login(&server, view.subscribe()));
+        assert_eq!(login.as_mut().now_or_never(), None);
+
+        view.send_replace(View { shards: vec![Shard { term: 2, ..Shard::default() }] });
+
+        let error = login.await;
+        assert!(error.contains("is not the primary of shard 0 any more"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_thread_does_other_work_while_a_password_is_hashed() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let request = |kind: u32, text: &str| {
+            let mut out = BytesMut::new();
+            Backend::Authentication.write_with(&mut out, |out| {
+                out.put_u32(kind);
+                out.put_slice(text.as_bytes());
+            });
+            out
+        };
+        let count_turns = async {
+            let (reader, mut writer) = server.accept().await.unwrap().0.into_split();
+            let mut frames = Frames::<_, Frontend>::new(reader);
+            frames.startup_message().await.unwrap();
+            writer.write_all(&request(authentication::SASL, "")).await.unwrap();
+            let first = frames.next().await.unwrap().unwrap().body;
+            let first = String::from_utf8_lossy(&first);
+            let challenge = format!("r={},s=c2FsdA==,i=100000", first.split_once(",r=").unwrap().1);
+            writer.write_all(&request(authentication::SASL_CONTINUE, &challenge)).await.unwrap();
+
+            let mut turns = 0;
+            while frames.next().now_or_never().is_none() {
+                tokio::task::yield_now().await;
+                turns += 1;
+            }
+            turns
+        };
+
+        let view = watch::Sender::<View>::default();
+        let (error, turns) = tokio::join!(Box::pin(error_of_login(&server, view.subscribe())), count_turns);
+        assert!(turns > 10, "{turns} turns: {error}");
     }
 }
