@@ -61,7 +61,15 @@ impl Users {
 
     /// None for a plain owner or an unknown name. Fails for a user whose settings this version does not understand.
     pub(crate) fn access(&self, user: &str) -> Result<Option<UserAccess>, SqlError> {
-        match self.special()?.remove(user) {
+        Self::access_in(self.special()?.remove(user), user)
+    }
+
+    /// Like [`Self::access`], for the user's entry in [`Self::special`].
+    pub(crate) fn access_in(
+        entry: Option<Entry<UserAccess>>,
+        user: &str,
+    ) -> Result<Option<UserAccess>, SqlError> {
+        match entry {
             None => Ok(None),
             Some(Entry::Known(access)) => Ok(Some(access)),
             Some(Entry::Refused(_)) => {

@@ -32,6 +32,8 @@ const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_chan
       WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema()) \
     OR pg_catalog.bool_or(from_sql) IS TRUE, pg_catalog.count(*) FROM pg_catalog.pg_prepared_statements";
 
+/// The number of a prepared statement on the router's own connections.
+const LOGIN_FACTS: u64 = 1;
 const NAMES_MAX: usize = 500;
 
 /// How long a session has to ask for `currval` after a write, even if others wait.
@@ -296,16 +298,7 @@ impl Connections {
         self.allow_reserve();
 
         let router = &self.context.router;
-        let user = escape_literal(&self.context.credentials.user);
-        let sql = format!(
-            "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
-               (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
-                has_database_privilege(r.oid, d.oid, 'CONNECT'), \
-                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
-             FROM pg_roles r, pg_database d WHERE rolname = {user} AND datname = {}",
-            Defaults::query("r.oid", "d.oid"),
-            escape_literal(&self.context.database)
-        );
+        let user = &self.context.credentials.user;
 
         let _turn = router.login_turns.acquire().await;
         let topology = &router.shards.topology;
@@ -317,7 +310,10 @@ impl Connections {
             })
         };
         let target = topology.primary(shard).or_else(replica);
-        let row = async { router.shards.at("postgres", &target?).await.ok()?.query(&sql).await.ok()?.pop() };
+        let row = async {
+            let mut admin = router.shards.at("postgres", &target?).await.ok()?;
+            login_facts(&mut admin, user, &self.context.database).await.ok()?.pop()
+        };
 
         let facts = match row.await.as_deref() {
             Some([limit, facts, defaults]) => {
@@ -330,6 +326,25 @@ impl Connections {
         };
         self.login = Sha256::digest(format!("{:?}", (user, &self.context.credentials.options, facts))).into();
     }
+}
+
+/// The server's limit of connections, all that PostgreSQL checks at this login, and its [`Defaults`].
+async fn login_facts(admin: &mut ServerConnection, user: &str, database: &str) -> Result<Vec<Vec<String>>> {
+    if !admin.prepared.contains(&LOGIN_FACTS) {
+        let sql = format!(
+            "PREPARE q{LOGIN_FACTS} (name, name) AS \
+             SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
+               (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
+                has_database_privilege(r.oid, d.oid, 'CONNECT'), \
+                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
+             FROM pg_roles r, pg_database d WHERE rolname = $1 AND datname = $2",
+            Defaults::query("r.oid", "d.oid"),
+        );
+        admin.query(&sql).await?;
+        admin.prepared.insert(LOGIN_FACTS);
+    }
+    let arguments = [user, database].map(escape_literal).join(", ");
+    admin.query(&format!("EXECUTE q{LOGIN_FACTS} ({arguments})")).await
 }
 
 /// Removes all state but prepared statements. With `has_code`, also the plans: they hold the results of immutable

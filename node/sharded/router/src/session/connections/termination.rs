@@ -46,10 +46,12 @@ impl Termination {
         context: &Arc<Context>,
         instances: impl Iterator<Item = &'a ServerConnection>,
     ) {
-        self.held.send_modify(|held| {
+        self.held.send_if_modified(|held| {
             held.0.clone_from(context);
             held.1.clear();
             held.1.extend(instances.map(|instance| Arc::downgrade(&instance.incoming)));
+            // `watch` waits only for this.
+            !held.1.is_empty()
         });
     }
 

@@ -27,7 +27,7 @@ use crate::session::transaction::Transaction;
 use crate::session::transaction::timers::Timers;
 use crate::shards::RETRY_INTERVAL;
 use crate::shards::connection::{Credentials, QueryError, Result, keep_alive};
-use crate::shards::users::Login;
+use crate::shards::users::{Login, Users};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 const ACCESS: &str = "quartet.access";
@@ -223,13 +223,13 @@ impl Client {
             );
         };
 
+        let special = router.shards.users.special()?.remove(&user);
         // The directory also contains the passwords of internal users.
-        let listed = router.shards.users.special()?.contains_key(&user)
-            || router.shards.settings.borrow().users.contains(&user);
+        let listed = special.is_some() || router.shards.settings.borrow().users.contains(&user);
         applicant.known_user = listed.then(|| user.clone());
         let password = self.authenticate(router, &user, listed).await?;
 
-        let rights = router.shards.users.access(&user)?;
+        let rights = Users::access_in(special, &user)?;
         // Sessions share connections only if their options are equal. So this one gets none with earlier rights.
         options.retain(|(name, _)| name != ACCESS);
         options.extend(rights.map(|rights| (ACCESS.to_owned(), rights.access.role(&rights.database))));

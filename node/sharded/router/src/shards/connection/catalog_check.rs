@@ -4,6 +4,7 @@
 //! when the version changes: see `version.sql` in `quartet_plan`.
 
 use std::io;
+use std::sync::LazyLock;
 
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
@@ -14,6 +15,16 @@ use super::ServerConnection;
 /// The numbers of the prepared checks: the one that only reports, and the one that stops its request.
 const NUMBERS: [u64; 2] = [u64::MAX, u64::MAX - 1];
 const PORTAL: &str = "quartet_catalog";
+/// The Bind message for each of [`NUMBERS`].
+static BINDS: LazyLock<[BytesMut; 2]> = LazyLock::new(|| {
+    NUMBERS.map(|number| {
+        let mut bind = Bind::default();
+        bind.delivery = Delivery::Portal(PORTAL.into());
+        let mut message = BytesMut::new();
+        bind.write(&mut message, &format!("q{number}"));
+        message
+    })
+});
 
 #[derive(Clone, Copy)]
 pub(crate) struct CatalogCheck {
@@ -32,15 +43,13 @@ impl ServerConnection {
         }
 
         let number = NUMBERS[usize::from(stops)];
-        let name = format!("q{number}");
+
         if self.prepared.insert(number) {
             let sql = format!("SELECT quartet.check_catalog({version}, quartet.catalog_version(), {stops})");
-            frontend::parse(&name, &sql, [], out)?;
+            frontend::parse(&format!("q{number}"), &sql, [], out)?;
         }
 
-        let mut bind = Bind::default();
-        bind.delivery = Delivery::Portal(PORTAL.into());
-        bind.write(out, &name);
+        out.extend_from_slice(&BINDS[usize::from(stops)]);
         frontend::close(Subject::Portal.into(), PORTAL, out)
     }
 

@@ -249,7 +249,7 @@ impl ServerConnection {
                 }),
                 lost = &mut lost => return Err(lost),
                 _ = self.interrupts.raised(), if !is_canceled => {}
-                () = sleep(WATCH_INTERVAL), if is_canceled => {}
+                () = async { Box::pin(sleep(WATCH_INTERVAL)).await }, if is_canceled => {}
             }
         }
     }

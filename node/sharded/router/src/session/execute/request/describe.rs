@@ -1,6 +1,6 @@
 //! Asks PostgreSQL for the parameters and columns of a statement.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use pg_query::NodeEnum;
@@ -31,7 +31,7 @@ impl Requester<'_> {
 
         let catalog = self.catalog().await?;
         let settings = self.transaction.connections.settings.epoch();
-        let known = prepared.described();
+        let known = prepared.described().clone();
         if let Some(known) = &known
             && Arc::ptr_eq(&known.catalog, &catalog)
             && known.settings == settings
@@ -51,7 +51,7 @@ impl Requester<'_> {
         }
 
         let described = Described { description: description.clone(), catalog, settings };
-        *prepared.description.lock().unwrap_or_else(PoisonError::into_inner) = Some(described);
+        *prepared.described() = Some(described);
         Ok(description)
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod prepared;
 pub(crate) mod response;
 mod temporary;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -148,7 +149,7 @@ impl Requester<'_> {
 
 /// Whether a binary value cannot be read without a description of the statement.
 pub(crate) fn lacks_types(Execution { prepared, bind, .. }: Execution<'_>) -> bool {
-    let types = prepared.types();
+    let types = LazyCell::new(|| prepared.types());
     (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0))
 }
 

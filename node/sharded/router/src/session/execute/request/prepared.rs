@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use pg_query::protobuf::Token;
@@ -29,7 +29,7 @@ pub(crate) struct Prepared {
     pub(crate) statement: Option<Statement>,
     /// The types of the parameters, as the client has declared them.
     types: Vec<u32>,
-    pub(super) description: Mutex<Option<Described>>,
+    description: Mutex<Option<Described>>,
     plan: Mutex<Option<(Arc<Catalog>, Arc<Plan>)>>,
     /// It has no syntax tree, and runs once with the plan of its template.
     is_from_template: bool,
@@ -74,18 +74,20 @@ impl Prepared {
         (self.named && self.number & SHARED == 0).then_some(self.number)
     }
 
-    pub(super) fn described(&self) -> Option<Described> {
-        self.description.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn described(&self) -> MutexGuard<'_, Option<Described>> {
+        self.description.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The types of the parameters. They are fixed by the first description.
     pub(crate) fn types(&self) -> Vec<u32> {
-        self.described().map_or_else(|| self.types.clone(), |known| known.description.parameters.clone())
+        self.described()
+            .as_ref()
+            .map_or_else(|| self.types.clone(), |known| known.description.parameters.clone())
     }
 
     /// The highest OID among the types of its parameters and columns.
     pub(crate) fn highest_type(&self) -> u32 {
-        let described = self.described();
+        let described = self.described().clone();
         let columns = described.iter().flat_map(|known| &known.description.columns).map(|column| column.oid);
         columns.chain(self.types()).max().unwrap_or(0)
     }
@@ -96,7 +98,7 @@ impl Prepared {
 
     /// Whether its description must be confirmed for this catalog, and for an epoch of the settings if one is given.
     pub(crate) fn has_old_description(&self, catalog: &Catalog, settings: Option<u64>) -> bool {
-        self.described().is_some_and(|known| {
+        self.described().as_ref().is_some_and(|known| {
             known.catalog.snapshot.fingerprint != catalog.snapshot.fingerprint
                 || settings.is_some_and(|settings| known.settings != settings)
         })
@@ -104,12 +106,12 @@ impl Prepared {
 
     /// The types of its columns, if it has been described.
     pub(crate) fn column_types(&self) -> Option<Arc<[u32]>> {
-        self.described().map(|known| known.description.types.clone())
+        self.described().as_ref().map(|known| known.description.types.clone())
     }
 
     /// Makes PostgreSQL describe it again. If the client `has_seen` the columns, they must stay the same.
     pub(crate) fn doubt_description(&self, has_seen: bool) {
-        let mut described = self.description.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut described = self.described();
         *described =
             described.take().filter(|_| has_seen).map(|known| Described { catalog: Arc::default(), ..known });
     }
@@ -174,8 +176,9 @@ impl Requester<'_> {
     /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.
     pub(crate) fn share_number(&self, prepared: &mut Arc<Prepared>) {
         let Some(prepared) = Arc::get_mut(prepared).filter(|prepared| prepared.named) else { return };
+        let described = prepared.described().clone();
         let (Some(statement), Some(Described { description, catalog, .. })) =
-            (&prepared.statement, prepared.described())
+            (&prepared.statement, described)
         else {
             return;
         };
