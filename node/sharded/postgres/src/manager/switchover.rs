@@ -85,7 +85,7 @@ impl Manager {
         let mut status = self.parts.status.clone();
         let apply_delay_ms = self.parts.inputs.borrow().settings.apply_delay_ms;
         async move {
-            tracing::info!("preparing a switchover: waiting for the replicas' replay and a checkpoint");
+            tracing::info!("preparing a switchover: waiting for a checkpoint and the replicas' replay");
             let outcome = tokio::select! {
                 done = prepare(&local, apply_delay_ms) => done.map(|()| "done"),
                 blocked = until_commits_block(&local) => blocked.map(|()| "commits are blocked"),
@@ -104,9 +104,10 @@ fn serves(status: &Status) -> bool {
 
 async fn prepare(local: &Local, apply_delay_ms: u64) -> Result<(), SqlError> {
     let session = local.connect("postgres").await?;
-    let mut replicas_keep_up = wait_for_replay(&session, apply_delay_ms).await?;
+    let mut replicas_keep_up = true;
 
-    // Each checkpoint writes what has changed during the last round.
+    // Each checkpoint writes what has changed during the last round. It also flushes the WAL, which may otherwise end in
+    // a partial record that no replica can replay.
     let mut last_round = Duration::MAX;
     loop {
         let started = Instant::now();
