@@ -4,9 +4,11 @@ use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::events::v1::Event;
+use kube::api::ListParams;
 use kube::{Api, Client};
 
 use crate::bundle;
@@ -154,12 +156,33 @@ async fn one(
 
 /// Treats a panic as a failure. Faults end when the scenario is dropped.
 async fn bounded(scenario: &Scenario, stage: &Stage) -> Result<()> {
-    let run = AssertUnwindSafe((scenario.run)(stage.clone())).catch_unwind();
+    let run = AssertUnwindSafe(checked(scenario, stage)).catch_unwind();
     match tokio::time::timeout(scenario.deadline, run).await {
         Ok(Ok(result)) => result,
         Ok(Err(panic)) => Err(anyhow!("an assertion failed: {}", message(panic.as_ref()))),
         Err(_) => Err(anyhow!("did not end within {:?}", scenario.deadline)),
     }
+}
+
+/// A full copy ends with the right data, so a scenario would not notice it.
+async fn checked(scenario: &Scenario, stage: &Stage) -> Result<()> {
+    if !scenario.forbids_copies {
+        return (scenario.run)(stage.clone()).await;
+    }
+
+    let earlier = full_copies(stage).await?;
+    (scenario.run)(stage.clone()).await?;
+    let mut copies = full_copies(stage).await?;
+    copies.retain(|copy| !earlier.contains(copy));
+    ensure!(copies.is_empty(), "unexpected full copies: {copies:?}");
+    Ok(())
+}
+
+/// Each text has the pod, the time and the cause.
+async fn full_copies(stage: &Stage) -> Result<Vec<String>> {
+    let events = stage.api::<Event>().list(&ListParams::default()).await?.items;
+    let copies = events.into_iter().filter(|event| event.reason.as_deref() == Some("FullCopy"));
+    Ok(copies.filter_map(|event| event.note).collect())
 }
 
 fn message(panic: &(dyn Any + Send)) -> &str {

@@ -12,6 +12,7 @@ macro_rules! scenarios {
             series: None,
             exclusive: false,
             on_kind: false,
+            forbids_copies: false,
             deadline: Duration::from_mins(15),
             tier: $crate::scenarios::Tier::InTurn,
             path: concat!(module_path!(), "::", stringify!($run)),
@@ -57,6 +58,8 @@ pub struct Scenario {
     pub exclusive: bool,
     /// Needs a kind cluster on this machine: for faults, the audit log, or locally built images.
     pub on_kind: bool,
+    /// It fails if a member that had data receives a full copy.
+    pub forbids_copies: bool,
     pub deadline: Duration,
     pub tier: Tier,
     /// The module and the function.
@@ -100,6 +103,11 @@ impl Scenario {
 
     const fn on_kind(mut self) -> Self {
         self.on_kind = true;
+        self
+    }
+
+    const fn no_copies(mut self) -> Self {
+        self.forbids_copies = true;
         self
     }
 

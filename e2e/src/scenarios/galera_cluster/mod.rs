@@ -30,7 +30,7 @@ use crate::galera_cluster::stand;
 /// Scenarios that have tight time limits, or break hosts, are exclusive. Those that change the spec or leave
 /// much data come last in their series.
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "galera-writer-killed" = kills::writer, on_kind, by_default:
+    "galera-writer-killed" = kills::writer, on_kind, by_default, no_copies:
         "the writer killed under load: the others serve, it joins again, and no acknowledged write is lost";
     "galera-life" = life::whole, on_kind, core:
         "scaled from one to three members, killed, deleted: no acknowledged write is lost, the volumes are kept";
@@ -49,7 +49,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-lost-while-filled" = catch_up::joiner_or_donor_lost, series("galera-network"), on_kind, within_mins(20):
         "the host of the joiner or the donor is lost during an SST: the other members do not wait";
 
-    "galera-all-killed" = kills::all, series("galera-crashes"), on_kind, exclusive, within_mins(40):
+    "galera-all-killed" = kills::all, series("galera-crashes"), on_kind, exclusive, within_mins(40), no_copies:
         "all members killed 20 times under load: no acknowledged write is lost, writable within 30 s";
     "galera-statement-cut-off" = interrupted_ddl::interrupted, series("galera-crashes"), on_kind, exclusive, within_mins(20):
         "all killed during ALTER TABLE: the cluster recovers without help, with the same complete data on all members";
@@ -58,9 +58,9 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "all members return what was written through the proxies, and invalid passwords are rejected";
     "galera-updates" = contention::read_and_written, series("galera-members"):
         "clients of one member read and then update the same row: no update is lost";
-    "galera-rest" = life::hibernated_and_recreated, series("galera-members"), within_mins(20):
+    "galera-rest" = life::hibernated_and_recreated, series("galera-members"), within_mins(20), no_copies:
         "hibernated and resumed, deleted and recreated on its volumes: the same UUID, and no data is lost";
-    "galera-paused" = partitions::paused, series("galera-members"), on_kind:
+    "galera-paused" = partitions::paused, series("galera-members"), on_kind, no_copies:
         "a member paused for 20 s: the others serve clients, and it recovers without help";
     "galera-slow-and-alone" = flow_control::blocked_and_alone, series("galera-members"), on_kind:
         "a member blocked by a lock loses both others: the cluster is writable again within a minute";
@@ -86,7 +86,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     // Hosts are lost before they are drained, which can move both proxies to one host.
     "galera-contention" = contention::same_few_rows, series("galera-timed"), exclusive:
         "clients of all members change the same few rows: no change is lost or partly applied";
-    "galera-killed" = kills::one_and_two, series("galera-timed"), on_kind, exclusive, within_mins(20):
+    "galera-killed" = kills::one_and_two, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies:
         "one member killed: clients wait at most 2 s; any two of three servers or pods killed: writable within 30 s";
     "galera-killed-while-hung" = kills::while_one_hangs, series("galera-timed"), on_kind, exclusive:
         "two of three members killed while one of them hangs: writable within 30 s";
@@ -96,13 +96,13 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "an IST is refused or interrupted, or its donor is killed: another donor sends an IST, not an SST";
     "galera-killed-while-filled" = catch_up::joiner_killed, series("galera-timed"), on_kind, exclusive, within_mins(20):
         "a member killed during its SST: the others serve clients, and its next start gets a complete SST";
-    "galera-killed-in-turn" = kills::one_after_the_other, series("galera-timed"), on_kind, exclusive, within_mins(20):
+    "galera-killed-in-turn" = kills::one_after_the_other, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies:
         "two of three members killed 0.1 to 4 s apart: writable within 30 s";
     "galera-host-and-crash" = lost_hosts::lost_and_a_crash, series("galera-timed"), on_kind, exclusive, within_mins(25):
         "a host lost, then another server killed: the last member is writable within 15 s, and the cluster recovers";
     "galera-host-and-all-crash" = lost_hosts::lost_and_all_others_crash, series("galera-timed"), on_kind, exclusive, within_mins(25):
         "a host lost, then all other servers killed: writable within 60 s without help, no acknowledged write is lost";
-    "galera-drained" = changes::drained, series("galera-timed"), on_kind, exclusive, within_mins(20):
+    "galera-drained" = changes::drained, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies:
         "hosts drained one by one under load: one member at a time, no operation loses more than one connection";
     "galera-writer" = writer::one_at_a_time, series("galera-timed"), on_kind, exclusive:
         "the writer restarted and killed: never two writers, the next one serves within 10 s and stays the writer";
