@@ -164,7 +164,8 @@ words! {
             => "See [A member is down](operations.md#a-member-is-down).",
         VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes. \
             ShardedDatabase: a shard [refuses more data](sharded-database/sizing.md#a-full-shard). \
-            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster/sizing.md); Ready stays True."
+            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster/sizing.md); Ready stays True. \
+            SyncCluster: a volume has less than 10 % and less than 1 GiB left; Ready stays True."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
         ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
             => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \
