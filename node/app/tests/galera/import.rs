@@ -70,7 +70,7 @@ async fn the_rows_of_every_member_are_compared() {
     // The definition of this table has not changed, so only the last round compares it again.
     second.query_drop("SET wsrep_on = OFF; DELETE FROM shop.u WHERE id = 7").await.unwrap();
     it.request(true);
-    it.reaches(Phase::Failed, "differs from the source in table u on member 1", false).await;
+    it.reaches(Phase::Failed, "differs from the source in table u on shop-1", false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -235,11 +235,12 @@ impl<'a> Follower<'a> {
 
             let mut members = vec![(String::new(), ours?)];
             for (ordinal, answer) in others {
+                let pod = format!("{}-{ordinal}", self.importer.members.published.borrow().member.name);
                 match answer {
-                    Ok(checksums) => members.push((format!(" on member {ordinal}"), checksums)),
+                    Ok(checksums) => members.push((format!(" on {pod}"), checksums)),
                     Err(error) if needs_all => {
                         return Err(Stop::Error(format!(
-                            "Cannot compare the rows of member {ordinal}: {}",
+                            "Cannot compare the rows of {pod}: {}",
                             chain(&*error)
                         )));
                     }
