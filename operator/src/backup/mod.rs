@@ -73,6 +73,7 @@ pub struct Seen {
     /// The report of [`View::checker`].
     checks: Checks,
     support: options::Support,
+    differential_support: options::Support,
     /// None for a member that does not know standbys.
     standby: BTreeMap<u16, Option<StandbyReport>>,
 }
@@ -155,7 +156,13 @@ pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: 
     // A standby's own backups begin after its promotion.
     let target = settings::target(view, seen).filter(|_| decision.status.standby().is_none());
     schedule::next(view, seen, target.as_ref(), now, &mut decision);
-    settings::add(plan, view, target.and_then(|target| target.ok().or_else(|| view.last_target())), restore);
+    settings::add(
+        plan,
+        view,
+        seen,
+        target.and_then(|target| target.ok().or_else(|| view.last_target())),
+        restore,
+    );
     let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
     if is_running || decision.is_listing || decision.restoring.is_some() {
         plan.recheck_after = Some(plan.recheck_after.map_or(WAITING, |planned| planned.min(WAITING)));

@@ -1,10 +1,14 @@
-//! The fields of `spec.backup` and `spec.restore` that members of version 0.4.0 do not know.
+//! The fields of `spec.backup` and `spec.restore` that members of earlier versions do not know.
 //!
 //! Their safety does not depend on what the members answer, because an older one can start at any time: see
 //! [`ExtendedTarget::for_released`].
 
+use std::{collections::BTreeMap, time::Duration};
+
 use futures::future;
 use kube::ResourceExt;
+use quartet_client::about::About;
+use quartet_client::additions::{self, Additions};
 use quartet_client::backup::options::{ExtendedTarget, RequestStyle, TargetOptions};
 use quartet_crds::{
     common::{Addressing, Backup, BackupBucket, Compression, ServerSideEncryption},
@@ -21,6 +25,8 @@ use crate::{
 
 /// The first [level](quartet_client::about::About::level) that knows the options.
 const LEVEL: u32 = 3;
+/// The first level that knows differential backups.
+const DIFFERENTIAL_LEVEL: u32 = 4;
 
 /// Whether the members know the options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +42,9 @@ pub(super) enum Support {
 impl Seen {
     /// Follows [`Self::ask`]. `all`: every StatefulSet of the resource.
     pub(crate) async fn ask_support(&mut self, ctx: &Context, view: &View<'_>, all: &[&Members]) {
-        let waits = |spec: &Backup| wants_zstd(spec) || style(&spec.s3) != RequestStyle::default();
+        let waits = |spec: &Backup| {
+            wants_zstd(spec) || spec.full_every.is_some() || style(&spec.s3) != RequestStyle::default()
+        };
         if self.reports.is_none() || !view.spec.backup.as_ref().is_some_and(waits) {
             return;
         }
@@ -46,31 +54,52 @@ impl Seen {
             asked.push(ask_all(ctx, members, |member| async move { member.about().await }));
         }
         let answers = future::join_all(asked).await;
+        self.support = Support::of(LEVEL, all, &answers);
+        self.differential_support = Support::of(DIFFERENTIAL_LEVEL, all, &answers);
+    }
+}
+
+impl Support {
+    fn of(level: u32, all: &[&Members], answers: &[BTreeMap<u16, About>]) -> Self {
         let mut is_complete = answers.iter().any(|answers| !answers.is_empty());
-        for (members, answers) in all.iter().zip(&answers) {
-            let is_old = |ordinal: &u16| answers.get(ordinal).is_some_and(|about| about.level < LEVEL);
+        for (members, answers) in all.iter().zip(answers) {
+            let is_old = |ordinal: &u16| answers.get(ordinal).is_some_and(|about| about.level < level);
             if let Some((_, pod)) = members.pods.iter().find(|(ordinal, _)| is_old(ordinal)) {
-                self.support = Support::Lacking(pod.name_any());
-                return;
+                return Self::Lacking(pod.name_any());
             }
             let mut expected = (0..members.live_replicas().unwrap_or(0)).chain(members.pods.keys().copied());
             is_complete &= expected.all(|ordinal| answers.contains_key(&ordinal));
         }
-        self.support = if is_complete { Support::All } else { Support::Unknown };
+        if is_complete { Self::All } else { Self::Unknown }
+    }
+
+    /// Whether an option may be on. A member that does not answer changes nothing.
+    fn allows(&self, was_on: bool) -> bool {
+        match self {
+            Self::All => true,
+            Self::Unknown => was_on,
+            Self::Lacking(_) => false,
+        }
     }
 }
 
 pub(super) fn of(spec: &Backup, view: &View<'_>, seen: &Seen) -> TargetOptions {
-    let may_compress = match seen.support {
-        Support::All => true,
-        Support::Unknown => view.last_target().is_some_and(|last| last.options.zstd),
-        Support::Lacking(_) => false,
-    };
+    let may_compress = seen.support.allows(view.last_target().is_some_and(|last| last.options.zstd));
     TargetOptions {
         keep_for_seconds: spec.keep_for.as_ref().and_then(|period| Some(period.length()?.as_secs())),
         zstd: wants_zstd(spec) && may_compress,
         requests: style(&spec.s3),
     }
+}
+
+/// The options that version 0.5.0 would refuse among the others.
+pub(super) fn additions(view: &View<'_>, seen: &Seen) -> Additions {
+    let was_on = view.live::<Additions>(additions::FILE).is_some_and(|last| last.full_every().is_some());
+    let mut added = Additions::default();
+    if seen.differential_support.allows(was_on) {
+        added.set_full_every(view.spec.backup.as_ref().and_then(full_every));
+    }
+    added
 }
 
 pub(super) fn style(spec: &BackupBucket) -> RequestStyle {
@@ -105,6 +134,12 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
     if spec.keep_for.as_ref().is_some_and(|period| period.length().is_none()) {
         refuse("spec.backup.keepFor", "must be a duration like 30d or 720h");
     }
+    if spec.full_every.is_some() && full_every(spec).is_none() {
+        refuse(
+            "spec.backup.fullEvery",
+            "must be a duration like 7d or 168h. Remove it to make every backup full",
+        );
+    }
     if let Some(key) = style(&spec.s3).kms_key_id {
         if spec.s3.server_side_encryption != Some(ServerSideEncryption::AwsKms) {
             refuse("spec.backup.s3.kmsKeyId", "needs serverSideEncryption: aws:kms");
@@ -120,4 +155,9 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
 
 fn wants_zstd(spec: &Backup) -> bool {
     spec.compression == Some(Compression::Zstd)
+}
+
+/// None if it is absent or invalid.
+fn full_every(spec: &Backup) -> Option<Duration> {
+    spec.full_every.as_ref()?.length().filter(|period| period.as_secs() > 0)
 }

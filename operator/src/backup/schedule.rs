@@ -1,5 +1,7 @@
 //! When a backup starts, how the last one ended, and the condition BackedUp.
 
+use std::collections::BTreeSet;
+
 use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
 use quartet_client::backup::{self, Checks, Start, Summary, Target, options::ExtendedTarget};
@@ -168,9 +170,14 @@ fn damage(checks: &Checks) -> Option<String> {
     checks.damaged.last_key_value().map(|(name, why)| format!("The backup {name} is damaged: {why}"))
 }
 
-/// The number of damaged backups after the newest good one.
+/// The number of damaged backups after the newest good one. A damaged base and the backups that need it count as one.
 fn newly_damaged(status: &BackupStatus, checks: &Checks) -> usize {
-    checks.damaged.keys().filter(|name| status.backups.first().is_none_or(|good| good.name < **name)).count()
+    let newer =
+        checks.damaged.keys().filter(|name| status.backups.first().is_none_or(|good| good.name < **name));
+    let is_unlisted = |base: &&str| status.backups.iter().all(|good| good.name != *base);
+    let causes: BTreeSet<_> =
+        newer.map(|name| checks.base_of(name).filter(is_unlisted).unwrap_or(name)).collect();
+    causes.len()
 }
 
 /// Updates the last attempt. Returns an event if it has succeeded.
@@ -204,7 +211,11 @@ fn follow(
         let is_news = is_open || last.error.is_some();
         (last.failures, last.error) = (0, None);
         last.ended_at = last.ended_at.take().or(is_open.then(|| time(now)));
-        return is_news.then(|| (false, "BackedUp", format!("The backup {} is complete.", last.name)));
+        let base =
+            seen.checks.base_of(&last.name).map(|base| format!(" It is differential, and needs {base}."));
+        return is_news.then(|| {
+            (false, "BackedUp", format!("The backup {} is complete.{}", last.name, base.unwrap_or_default()))
+        });
     }
     if is_open {
         let why = ended.and_then(|ended| ended.error.clone());
@@ -275,7 +286,7 @@ fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
         started_at: time(backup.started_at),
         completed_at: time(backup.completed_at),
         bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX),
-        base: None,
+        base: checks.base_of(&backup.name).map(str::to_owned),
         verified: checks.verified.get(&backup.name).copied().map(time),
     }
 }

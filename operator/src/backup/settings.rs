@@ -1,6 +1,7 @@
 //! Builds the members' files from the spec and its Secrets.
 
 use quartet_client::{
+    additions,
     backup::{
         BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target,
         options::{ExtendedTarget, OptionsFile, TargetOptions},
@@ -34,10 +35,11 @@ pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<ExtendedTarg
     let spec = view.spec.backup.as_ref()?;
     let options = options::of(spec, view, seen);
     let changed = (options != TargetOptions::default()).then(|| json!(options).to_string());
+    let added = options::additions(view, seen).text();
 
     Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| {
         let target = Target {
-            revision: hash([revision, spec.keep.to_string()].into_iter().chain(changed)),
+            revision: hash([revision, spec.keep.to_string()].into_iter().chain(changed).chain(added)),
             s3,
             kind: view.kind.to_owned(),
             cluster: view.folder(),
@@ -155,6 +157,7 @@ fn folders(prefix: &str) -> impl Iterator<Item = &str> {
 pub(super) fn add<Call>(
     plan: &mut Plan<Call>,
     view: &View<'_>,
+    seen: &Seen,
     target: Option<ExtendedTarget>,
     restore: Option<Restore>,
 ) {
@@ -178,7 +181,9 @@ pub(super) fn add<Call>(
     if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {
         let files =
             files.into_iter().filter_map(|(name, file)| Some((name.to_owned(), text(&file?.to_string()))));
-        admin.data.get_or_insert_default().extend(files);
+        let added =
+            options::additions(view, seen).text().map(|content| (additions::FILE.to_owned(), text(&content)));
+        admin.data.get_or_insert_default().extend(files.chain(added));
     }
 }
 

@@ -90,6 +90,7 @@ impl World {
             reports: Some([(0, self.report.clone())].into()),
             checks: self.checks.clone(),
             support: self.support.clone(),
+            differential_support: self.support.clone(),
             standby: BTreeMap::new(),
         }
     }

@@ -14,6 +14,7 @@ use crate::{
 /// only that value is meant. From level 2 on, members also report what they do not know of the additions.
 const FIELDS: &[(&str, u32)] = &[
     ("backup.compression=zstd", 3),
+    ("backup.fullEvery", 4),
     ("backup.keepFor", 3),
     ("backup.s3.addressing=virtualHost", 3),
     ("backup.s3.serverSideEncryption", 3),

@@ -1,8 +1,9 @@
-//! `keepFor`, `compression` and the style of requests, while members of several versions come and go.
+//! `keepFor`, `fullEvery`, `compression` and the style of requests, while members of several versions come and go.
 
 use jiff::SignedDuration;
+use quartet_client::additions;
 use quartet_client::backup::{
-    BACKUP_FILE, Catalog, RESTORE_FILE, Restore, Target,
+    BACKUP_FILE, Catalog, RESTORE_FILE, Restore, Summary, Target,
     options::{FILE, OptionsFile},
 };
 use quartet_crds::conditions::Reason;
@@ -30,7 +31,7 @@ fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
             set(
                 &mut world,
                 "backup",
-                &json!({"keepFor": keeps.then_some("1d 12h"), "compression": compression, "s3": s3}),
+                &json!({"keepFor": keeps.then_some("1d 12h"), "compression": compression, "fullEvery": wants_zstd.then_some("7d"), "s3": s3}),
             );
             let supports = [Support::Unknown, Support::All, Support::Lacking("demo-1".into())];
             world.support = random.choice(supports).unwrap();
@@ -51,6 +52,10 @@ fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
             let expected = json!({"keepForSeconds": keeps.then_some(129_600), "zstd": compresses, "requests": {
                 "virtualHost": is_virtual, "encryption": encrypts.then_some("aws:kms"), "kmsKeyId": encrypts.then_some("key")}});
             assert_eq!((json!(extended.options), extended.target.keep), (expected, 3), "{context}");
+
+            // Differential backups wait for the members as compression does.
+            let added = world.view().live::<Value>(additions::FILE);
+            assert_eq!(added, compresses.then(|| json!({"fullEverySeconds": 604_800})), "{context}");
 
             let (is_plain, keep) = (!is_virtual && !encrypts, if keeps { u16::MAX } else { 3 });
             let released = world.view().live::<Target>(BACKUP_FILE);
@@ -100,6 +105,8 @@ fn a_restore_with_a_virtual_host_is_known_to_all_members() {
 fn wrong_options_name_their_field() {
     for (patch, start) in [
         (json!({"keepFor": "a month"}), "spec.backup.keepFor: "),
+        (json!({"fullEvery": "weekly"}), "spec.backup.fullEvery: "),
+        (json!({"fullEvery": "0s"}), "spec.backup.fullEvery: "),
         (json!({"s3": {"kmsKeyId": "key"}}), "spec.backup.s3.kmsKeyId: needs"),
         (
             json!({"s3": {"serverSideEncryption": "AES256", "kmsKeyId": "key"}}),
@@ -132,4 +139,30 @@ fn a_retention_that_is_shorter_than_the_interval_is_valid_with_a_warning() {
         let message = world.reconcile(Plan::settled()).1.backed_up.unwrap().message;
         assert_eq!(message.contains("keepFor is shorter"), warns, "{schedule}: {message}");
     }
+}
+
+#[test]
+fn a_base_is_named_and_its_damage_soon_starts_a_backup() {
+    let mut world = World::new("backup", json!({"fullEvery": "7d"}));
+    world.reconcile(Plan::settled());
+    world.report.revision = Some(world.view().last_target().unwrap().target.revision);
+    world.report.catalog = Some(Catalog { listed_at: world.now, backups: Vec::new() });
+    let name = world.reconcile(Plan::settled()).1.start.unwrap().1.name;
+
+    let base = "demo-1a2b3c4d-20251231-030000";
+    let summary =
+        |name: &str| Summary { name: name.into(), started_at: world.now, completed_at: world.now, bytes: 1 };
+    world.report.catalog.as_mut().unwrap().backups = vec![summary(&name), summary(base)];
+    world.checks.set_bases([(name.clone(), base.to_owned())].into());
+    let events = world.reconcile(Plan::settled()).1.events;
+    assert_eq!(events[0].2, format!("The backup {name} is complete. It is differential, and needs {base}."));
+    assert!(world.status.backups.iter().map(|backup| backup.base.as_deref()).eq([Some(base), None]));
+
+    world.report.catalog.as_mut().unwrap().backups.clear();
+    world.checks.damaged =
+        [name, base.to_owned()].map(|name| (name, "an object is missing".to_owned())).into();
+    world.now += SignedDuration::from_mins(1);
+    let (_, decision) = world.reconcile(Plan::settled());
+    assert!(decision.start.is_some());
+    assert_eq!(decision.backed_up.unwrap().reason, Reason::BackupDamaged);
 }
