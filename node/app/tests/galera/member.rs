@@ -26,6 +26,8 @@ use uuid::Uuid;
 
 use crate::transfers::family;
 
+/// The line of the log also has the cause.
+pub(super) const REPLACED_BY_COPY: &str = "replacing the data with a full copy";
 const TOKEN: &str = "token-of-the-test";
 /// A start can include a state transfer and the loading of time zones.
 const START_TIMEOUT: Duration = Duration::from_mins(5);
@@ -54,17 +56,26 @@ pub(crate) struct Cluster {
     pub(super) archives: bool,
     /// Further settings of members that start from now on.
     pub(crate) config: &'static str,
+    /// The size of their gcache.
+    pub(super) gcache: &'static str,
+    /// For each member, how often a full copy may replace its data. The test fails at its end if there were more.
+    pub(super) allowed_copies: Vec<usize>,
+    volume_bytes: Option<u64>,
     root: tempfile::TempDir,
 }
 
 impl Cluster {
     /// Starts no member.
     pub(crate) async fn new(shape: Shape, spec: &Spec) -> Self {
-        let addresses: Vec<_> = (0..shape.members).map(|_| new_address()).collect();
         // The server loads a library from this folder.
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
         let is_noexec = mounts.lines().any(|mount| mount.contains(" /dev/shm ") && mount.contains("noexec"));
         let root = if is_noexec { tempfile::tempdir().unwrap() } else { server_folder() };
+        Self::in_folder(root, shape, spec).await
+    }
+
+    pub(super) async fn in_folder(root: tempfile::TempDir, shape: Shape, spec: &Spec) -> Self {
+        let addresses: Vec<_> = (0..shape.members).map(|_| new_address()).collect();
         let users: Vec<_> = spec.users.iter().map(|name| json!({"name": name, "database": "shop"})).collect();
         let settings = json!({
             "name": "shop", "namespace": "default", "clusterName": Uuid::new_v4().simple().to_string(),
@@ -89,10 +100,26 @@ impl Cluster {
         let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
         let (http, scheme) = Security::follow(sources).unwrap().now().http();
         let admin = AdminClient::with(http, scheme, WAIT_TIMEOUT).unwrap();
-        let mut cluster =
-            Self { shape, processes: Vec::new(), addresses, admin, archives: false, config: "", root };
+        let mut cluster = Self {
+            shape,
+            processes: Vec::new(),
+            addresses,
+            admin,
+            archives: false,
+            config: "",
+            gcache: "16M",
+            allowed_copies: vec![0; shape.members],
+            volume_bytes: None,
+            root,
+        };
         cluster.processes = (0..shape.members).map(|member| cluster.process(member)).collect();
         cluster
+    }
+
+    /// Gives each member a file system of this size, which only it sees, and which ends with it.
+    pub(super) fn limit_volumes(&mut self, bytes: u64) {
+        self.volume_bytes = Some(bytes);
+        self.processes = (0..self.shape.members).map(|member| self.process(member)).collect();
     }
 
     /// Where the members read the settings of backups.
@@ -123,9 +150,9 @@ impl Cluster {
             format!("ssl://{address}:4567;socket.ssl=YES;{}", files.replace("RUN", run.to_str().unwrap()))
         };
         format!(
-            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
+            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcache.size={};\
              ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n{}",
-            self.config
+            self.gcache, self.config
         )
     }
 
@@ -134,6 +161,11 @@ impl Cluster {
         let run = root.join(format!("{member}.run"));
         fs::create_dir_all(&run).unwrap();
         let mut command = Command::new("unshare");
+        if let Some(bytes) = self.volume_bytes {
+            let script =
+                format!(r#"mount --mkdir -t tmpfs -o size={bytes} volume "$QUARTET_DATA" && exec "$0" "$@""#);
+            command.args(["--user", "--map-root-user", "--mount", "sh", "-c", &script, "unshare"]);
+        }
         command
             .args([
                 "--user",
@@ -331,6 +363,15 @@ impl Cluster {
         causes.iter().map(|cause| logs.matches(cause).count()).sum()
     }
 
+    /// A member that has data must catch up by what it has missed. Copies to an empty volume do not count.
+    pub(super) fn assert_no_needless_copy(&self) {
+        for (member, allowed) in self.allowed_copies.iter().enumerate() {
+            let log = self.log(member);
+            let copies: Vec<_> = log.lines().filter(|line| line.contains(REPLACED_BY_COPY)).collect();
+            assert!(copies.len() <= *allowed, "member {member} may need {allowed} full copies: {copies:#?}");
+        }
+    }
+
     /// Connects with all privileges.
     pub(crate) async fn connect_as_manager(&self, member: usize) -> Conn {
         let socket = self.folder().join(format!("{member}.run")).join(SOCKET);
@@ -365,6 +406,9 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.shape.members {
             self.kill(member);
+        }
+        if !std::thread::panicking() {
+            self.assert_no_needless_copy();
         }
     }
 }

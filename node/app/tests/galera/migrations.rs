@@ -79,6 +79,8 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
     let wide = (0..40).map(|column| format!("c{column} VARCHAR(60)")).collect::<Vec<_>>().join(", ");
     // The first of these would fail only on the writer, and the last would succeed only there.
     let mut known = [(0, 0), (1, 1), (3, 2), (1, 3), (1, 15), (1, 16)].into_iter();
+    // Members are killed during DDL, and a random statement may fail on only some of them.
+    life.cluster.allowed_copies.fill(usize::MAX);
     for round in 1..=3_u64 {
         let load = life.load().await;
         for step in 0..10 {
@@ -134,6 +136,7 @@ async fn ddl_that_only_its_member_can_apply_is_never_confirmed() {
     life.connect(2).await.query_drop("CREATE TABLE slow (id SERIAL)").await.unwrap();
     let wanted = state(&life.cluster, 0).await;
     for crashes in [true, false] {
+        life.cluster.allowed_copies[2] += 1;
         let mut manager = life.cluster.connect_as_manager(2).await;
         manager.query_drop("SET wsrep_on = OFF, sql_log_bin = OFF; DELETE FROM shop.items").await.unwrap();
         // The others stay Synced, but apply nothing.

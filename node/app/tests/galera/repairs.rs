@@ -60,11 +60,13 @@ async fn a_resync_keeps_the_rows_of_its_source_and_runs_each_event_on_one_member
         pending.push(life.cluster.reaches(target, MemberState::Synced).await.incarnation);
     }
     for target in targets {
+        life.cluster.allowed_copies[target] += 1;
         let resync = Some(ResyncOrder { source: source.try_into().unwrap(), pending: pending.clone() });
         configure(&life.cluster, &Consistency { resync, ..Consistency::default() });
         life.cluster.reaches(target, MemberState::Joining).await;
         assert_ne!(route(&life.cluster, targets[1]).await, "serve\n", "it still has other rows");
         if target == targets[1] {
+            life.cluster.allowed_copies[target] += 1;
             life.cluster.kill(target);
             life.cluster.start(target);
         }
@@ -112,6 +114,7 @@ async fn a_member_keeps_its_dump_and_its_values_of_sequences_and_misses_no_faile
     until_true("the member serves", async || route(&life.cluster, 2).await == "serve\n").await;
     client.ping().await.unwrap();
 
+    life.cluster.allowed_copies[2] = 1;
     life.cluster.kill(2);
     admin.query_drop("DROP USER gone, missing").await.unwrap_err();
     life.cluster.start(2);
@@ -163,6 +166,7 @@ async fn back_up_an_odd_member(is_absent: bool) {
     }
     writer.query_drop("UPDATE other.odd SET id = 2; DO SLEEP(4)").await.unwrap();
     assert_eq!(life.cluster.expulsions(), 0);
+    life.cluster.allowed_copies[1] = 1;
     drop(odd);
     until("a backup is asked for", async || life.archive().await?.needs_backup_after).await;
     let offered = life.archive().await.unwrap().until;

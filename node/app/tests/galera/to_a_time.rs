@@ -80,6 +80,7 @@ async fn times_are_restored_through_a_new_writer_a_state_transfer_and_a_crash_of
 
     // It misses more than the others have cached, so an SST replaces its data behind its logs.
     let away = life.writer().await;
+    life.cluster.allowed_copies[away] += 1;
     life.cluster.kill(away);
     let mut connection = life.connect(life.writer().await).await;
     for _ in 0..4 {

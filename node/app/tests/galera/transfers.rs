@@ -16,7 +16,7 @@ use quartet_security::Mode;
 use quartet_test_support::{Link, Signal, Speed, signal, until, until_true, within};
 use uuid::Uuid;
 
-use super::member::{Cluster, Shape, Spec};
+use super::member::{Cluster, REPLACED_BY_COPY, Shape, Spec};
 use crate::transfers::{self, MEMBERS, Subject, Writer};
 
 const SPEC: Spec = Spec {
@@ -108,6 +108,7 @@ async fn a_crash_and_a_copy_that_replaces_data_are_reported() {
     assert_eq!(admin.journal().await.unwrap().last_full_copy, None);
 
     // The donor loses its cache of the transactions that the member misses.
+    galera.cluster.allowed_copies[1] = 1;
     galera.kill(1);
     galera.cluster.reaches(0, MemberState::NonPrimary).await;
     galera.reach_synced(&[0]).await;
@@ -120,6 +121,7 @@ async fn a_crash_and_a_copy_that_replaces_data_are_reported() {
     galera.begin_copy().await;
     let copy = until("the copy is reported", async || admin.journal().await.ok()?.last_full_copy).await;
     assert!(copy.cause.contains("gcache"), "{copy:?}");
+    assert!(galera.cluster.log(1).contains(REPLACED_BY_COPY), "other tests would miss a copy");
     let progress = until("it has a size", async || {
         admin.journal().await.ok()?.progress.pop().filter(|it| it.bytes.is_some())
     });

@@ -64,6 +64,8 @@ async fn a_confirmed_transaction_is_kept_although_most_members_cannot_apply_it()
             cluster.kill(2);
         }
 
+        cluster.allowed_copies[0] += 1;
+        cluster.allowed_copies[1] += 1;
         let expelled = cluster.expulsions();
         drop(locks);
         until_true("both members have stopped", async || cluster.expulsions() >= expelled + 2).await;
@@ -123,6 +125,7 @@ async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_a
     let cases = [(MISTAKES[0], false, true), (PARTLY, true, false), (PARTLY, true, true)];
 
     for (mistake, has_effect, group_changes) in cases.into_iter().take(sized(2, 3)) {
+        cluster.allowed_copies[2] += usize::from(has_effect);
         cluster.kill(2);
         reaches_size(&cluster, 2).await;
         run(&cluster, 0, "CREATE OR REPLACE TABLE replaced (n INT)").await.unwrap();
@@ -174,6 +177,8 @@ async fn ddl_that_fails_while_a_member_dies_stops_nobody() {
 
         let before_kill = random.u32(1..10);
         counted.wait_for(|done| *done >= before_kill).await.unwrap();
+        // It may be in the middle of a statement.
+        cluster.allowed_copies[victim] += 1;
         cluster.kill(victim);
         until_true("all statements have an answer", async || failing.is_finished()).await;
         failing.await.unwrap();
@@ -187,6 +192,11 @@ async fn ddl_that_fails_while_a_member_dies_stops_nobody() {
         let lost: usize =
             (0..3).map(|member| cluster.log(member).matches("lost this member's vote").count()).sum();
         println!("{lost} votes were lost in {order} rounds");
+    }
+
+    // The restart after a lost vote can interrupt a statement too.
+    for member in 0..3 {
+        cluster.allowed_copies[member] += cluster.log(member).matches("lost this member's vote").count();
     }
 }
 
@@ -202,7 +212,7 @@ async fn members_stay_equal_if_ddl_interrupts_the_replacement_of_a_table() {
     const SLEEPS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE = 'User sleep'";
     const COLUMNS: &str = "SELECT CONCAT(TABLE_NAME, '.', COLUMN_NAME) FROM information_schema.COLUMNS \
         WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME LIKE 'raced%'";
-    let cluster = start(3).await;
+    let mut cluster = start(3).await;
 
     for (ddl, columns, costs_copy) in [
         ("CREATE OR REPLACE TABLE raced (new INT)", &["raced.new"][..], false),
@@ -220,6 +230,7 @@ async fn members_stay_equal_if_ddl_interrupts_the_replacement_of_a_table() {
         replaced.expect_err(ddl);
 
         if costs_copy {
+            cluster.allowed_copies[0] += 1;
             until_true("the member stops", async || cluster.log(0).contains(FULL_COPY)).await;
             cluster.recover().await;
         }

@@ -124,6 +124,7 @@ async fn the_others_continue_without_an_origin_that_cannot_begin() {
 
     assert_everywhere(&cluster, COLUMNS, &["id", "paused", "killed", "frozen", "gone"]).await;
     assert_no_repair(&cluster);
+    cluster.allowed_copies[ORIGIN] = 1;
     make_origin_need_a_vote(&cluster).await;
 }
 
@@ -289,8 +290,5 @@ async fn assert_everywhere(cluster: &Cluster, query: &str, wanted: &[&str]) {
 /// No member was expelled, or has had a full copy after its first one.
 fn assert_no_repair(cluster: &Cluster) {
     assert_eq!(cluster.expulsions(), 0);
-    for member in 0..cluster.addresses.len() {
-        let copies = cluster.log(member).matches("SST completed on joiner").count();
-        assert_eq!(copies, usize::from(member > 0), "full copies to member {member}");
-    }
+    cluster.assert_no_needless_copy();
 }
