@@ -32,6 +32,8 @@ pub const GALERA: &[Program] = &[
     ("wsrep_sst_rsync", "mariadb-server"),
     ("mariadb-backup", "mariadb-backup"),
     ("unshare", "util-linux"),
+    ("haproxy", "haproxy"),
+    ("ip", "iproute2"),
     ("zstd", "zstd"),
     ("jq", "jq"),
 ];

@@ -17,6 +17,7 @@ mod mtr;
 pub(crate) mod plain;
 mod platform;
 mod privileges;
+mod proxy;
 #[cfg(feature = "long")]
 mod repairs;
 mod rights;

@@ -56,8 +56,7 @@ pub(super) struct Config<'a> {
     pub(super) run_dir: &'a Path,
     pub(super) threads: usize,
     pub(super) connections_max: u64,
-    /// Whether to accept clients. HAProxy assumes that a member is healthy until its first check has failed, so it
-    /// accepts clients only after all members have been checked.
+    /// Whether to accept clients. HAProxy does so only after all members have been checked.
     pub(super) listens: bool,
 }
 
@@ -96,6 +95,24 @@ pub(super) fn server_name(settings: &Settings, ordinal: usize) -> String {
 
 pub(super) fn server_address(address: Option<IpAddr>) -> IpAddr {
     address.unwrap_or(NOWHERE)
+}
+
+/// A `server-state-file` in which all members are down until their first successful check. Without it, HAProxy would
+/// start with all of them up, and raise an alert for the loss of members that have not started yet.
+pub(super) fn first_states(settings: &Settings, addresses: &[Option<IpAddr>]) -> String {
+    /// The columns of `show servers state` from `srv_op_state` to `srv_f_forced_id`: stopped, not in maintenance, with the
+    /// weight 1, and with an enabled check that has not run.
+    const DOWN: &str = "0 0 1 1 0 1 0 0 6 0 0 0";
+
+    let mut text = "1\n".to_owned();
+    for backend in [POOL, WRITER] {
+        for (ordinal, address) in addresses.iter().enumerate() {
+            let (name, address) = (server_name(settings, ordinal), server_address(*address));
+            // Writing to a String cannot fail.
+            let _ = writeln!(text, "0 {backend} 0 {name} {address} {DOWN} - {MYSQL_PORT} -");
+        }
+    }
+    text
 }
 
 impl Config<'_> {

@@ -73,10 +73,10 @@ pub(super) struct Haproxy {
 }
 
 impl Haproxy {
-    /// Starts HAProxy. Returns when its worker responds.
-    pub(super) async fn start(files: Files, settings: &str) -> Result<Self, Error> {
+    /// Starts HAProxy with these `states` of the members. Returns when its worker responds.
+    pub(super) async fn start(files: Files, settings: &str, states: &str) -> Result<Self, Error> {
         // Overwrites the outdated state from an earlier start of this container.
-        write(&files.servers(), "1\n")?;
+        write(&files.servers(), states)?;
         write(&files.settings(), settings)?;
         let mut command = Command::new(&files.program);
         command.args(["-W", "-db", "-S"]).arg(format!("{},mode,600", files.control().display()));

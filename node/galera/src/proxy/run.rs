@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::addresses::Search;
-use super::config::{Config, POOL, WRITER, server_name};
+use super::config::{Config, POOL, WRITER, first_states, server_name};
 use super::control;
 use super::haproxy::{self, Files, Haproxy};
 use super::inputs::{self, Inputs};
@@ -127,7 +127,7 @@ impl Proxy {
         let configured = addresses.len();
         let applied = render(&options, &inputs, &addresses, false);
         let files = Files { program: options.haproxy.clone(), dir: options.run_dir.clone() };
-        let haproxy = Haproxy::start(files, &applied).await?;
+        let haproxy = Haproxy::start(files, &applied, &first_states(&inputs.settings, &addresses)).await?;
         let http = quartet_client::http().build()?;
         let mut proxy = Self {
             options,
