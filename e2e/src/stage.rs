@@ -18,7 +18,7 @@ use crate::faults::target::Target;
 use crate::objects;
 use crate::wait::until;
 
-/// Kubernetes checks an emptied namespace again only after half of its pods' grace period (a minute for GaleraCluster),
+/// Kubernetes checks an emptied namespace again only after half of its pods' grace period (5 minutes for databases),
 /// or soon after the namespace was changed.
 const GONE: Duration = Duration::from_mins(4);
 

@@ -1,7 +1,7 @@
 //! Background work, and how a server is stopped.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::running_server::{HUNG_AFTER, StartCleanup};
 use super::{Event, Manager, Mark, step};
@@ -14,11 +14,6 @@ use crate::server::sql::Sql;
 use crate::server::upgrade::upgrade;
 use crate::streams;
 use crate::unreplicated::votes;
-
-/// A server that does not stop in time is killed. That does not damage its data.
-const STOP_TIMEOUT: Duration = Duration::from_mins(1);
-/// A joining server has nothing to finish.
-const STOP_TIMEOUT_JOINING: Duration = Duration::from_secs(5);
 
 impl Manager {
     /// Does background work, and kills a server that hangs or does not stop.
@@ -41,11 +36,9 @@ impl Manager {
             // For the next manager, in case this one stops first. If this fails, this manager still knows it.
             tokio::task::spawn_blocking(move || volume.note_expelled());
         }
-        if let Some(since) = running.stop_requested {
-            let limit = if running.poller.has_response() { STOP_TIMEOUT } else { STOP_TIMEOUT_JOINING };
-            if now - since >= limit {
-                running.server.kill();
-            }
+        if running.fails_to_stop(now) {
+            // That does not damage its data.
+            running.server.kill();
         }
         if running.hangs(now) {
             tracing::error!("the server hangs, killing it");
@@ -138,6 +131,8 @@ impl Manager {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::decide::{Join, Start};
     use crate::manager::fixture::{FEW_FAILED_POLLS, Fixture};
@@ -163,6 +158,21 @@ mod tests {
         assert!(killed(true, 60));
         assert!(!killed(true, FEW_FAILED_POLLS), "it was hardly polled");
         assert!(!killed(false, 60), "it is still applying transactions");
+    }
+
+    #[tokio::test]
+    async fn a_stopping_server_has_a_minute_to_leave_its_group_and_then_one_without_progress() {
+        let mut it = Fixture::new();
+        it.start_server(&Start::Found).server.writes("0 [Note] WSREP: Shifting JOINED -> SYNCED (TO: 7)");
+        it.report_status(&[], Duration::ZERO, 0);
+        let began = Instant::now();
+        let at = |second| began + Duration::from_secs(second);
+        it.manager.stop_server(began);
+
+        let running = it.manager.state.running_mut().unwrap();
+        assert_eq!([59, 60].map(|second| running.fails_to_stop(at(second))), [false, true]);
+        running.server.writes("0 [Note] WSREP: Shifting SYNCED -> OPEN (TO: 7)");
+        assert_eq!([60, 119, 120].map(|second| running.fails_to_stop(at(second))), [false, false, true]);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use quartet_client::galera::{self, Position};
+use quartet_supervise::Shutdown;
 use tokio::task::AbortHandle;
 use uuid::Uuid;
 
@@ -21,6 +22,11 @@ use crate::server::status::Status;
 
 /// A server that was Synced and has not responded for this long hangs.
 pub(super) const HUNG_AFTER: Duration = Duration::from_mins(1);
+/// How long a stopping server may stay in its group. It can hold up the others there, and its writes prove no progress:
+/// Galera caches the group's transactions also while the server is stuck.
+const LEAVE_TIMEOUT: Duration = Duration::from_mins(1);
+/// A joining server has nothing to finish.
+const STOP_TIMEOUT_JOINING: Duration = Duration::from_secs(5);
 /// A backup pauses the server for about a second. Up to this limit, its clients wait instead of being disconnected.
 const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// A running backup reports itself more often.
@@ -71,6 +77,8 @@ pub(super) struct RunningServer {
     primary_group: Option<PrimaryGroup>,
     pub(super) cleanup: StartCleanup,
     pub(super) stop_requested: Option<Instant>,
+    /// The progress of its stop since it has left the group.
+    shutdown: Option<Shutdown>,
     pub(super) read_only: ReadOnly,
     /// When a backup last reported that it runs.
     pub(super) backup_seen: Option<Instant>,
@@ -107,6 +115,7 @@ impl RunningServer {
             primary_group: None,
             cleanup: StartCleanup::Pending,
             stop_requested: None,
+            shutdown: None,
             read_only: ReadOnly::Is(false),
             backup_seen: None,
         }
@@ -192,6 +201,19 @@ impl RunningServer {
     /// The operator may need its position. A joining server may take longer, as it applies transactions.
     pub(super) fn hangs(&self, now: Instant) -> bool {
         self.synced_since.is_some() && self.stop_requested.is_none() && self.poller.hangs(now, HUNG_AFTER)
+    }
+
+    /// It was asked to stop, and must be killed. Writing its changed pages may take any time.
+    pub(super) fn fails_to_stop(&mut self, now: Instant) -> bool {
+        let Some(since) = self.stop_requested else { return false };
+        if !self.poller.has_response() {
+            now - since >= STOP_TIMEOUT_JOINING
+        } else if self.server.is_accepted() {
+            now - since >= LEAVE_TIMEOUT
+        } else {
+            let shutdown = self.shutdown.get_or_insert_with(|| Shutdown::new(now));
+            shutdown.has_stalled(self.server.process.as_slice(), now)
+        }
     }
 
     /// Whether the server's log says that it is no longer Synced. A busy server's status shows that 1 to 2 s later (measured).

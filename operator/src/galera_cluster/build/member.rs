@@ -27,8 +27,10 @@ use crate::{
 const DATA: &str = "/data";
 const ADMIN: &str = "/etc/quartet/admin";
 const PASSWORDS: &str = "/etc/quartet/passwords";
-/// Longer than a drain and a clean shutdown. A server that is killed recovers too, but this takes longer.
-const GRACE_SECONDS: i64 = 120;
+/// For a drain, and for writing a large buffer pool. A server that is killed recovers too, but this takes longer.
+const GRACE_SECONDS: i64 = 600;
+/// A manager that fails its probes is unlikely to stop by itself.
+const PROBE_GRACE_SECONDS: i64 = 120;
 
 pub fn stateful_set(valid: &Valid, replicas: u16, seen: &LiveCluster) -> StatefulSet {
     let (set, live) = (valid.parent.set(Some(MEMBER)), seen.members.stateful_set.as_ref());
@@ -78,7 +80,7 @@ fn member(valid: &Valid) -> Container {
         // These probes check the manager, which responds even while its server recovers or receives a transfer. That
         // may take long.
         // Before it first responds, it may test a new version of MariaDB for up to four minutes.
-        startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 300)),
+        startup_probe: Some(health_probe(1, 300)),
         liveness_probe: Some(liveness_probe()),
         // The operator notices by this probe that a server has stopped, so one failure is enough.
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 1, 1)),
@@ -136,7 +138,14 @@ pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
 /// Fails after five minutes without an answer. On an overloaded host, the manager answers late, and its member may be the
 /// only one with data. Clients do not wait for this probe: proxies and the manager itself notice a server that hangs.
 fn liveness_probe() -> Probe {
-    Probe { timeout_seconds: Some(30), ..pod::probe("/healthz", CHECK_PORT, 30, 10) }
+    Probe { timeout_seconds: Some(30), ..health_probe(30, 10) }
+}
+
+fn health_probe(period_seconds: i32, failures: i32) -> Probe {
+    Probe {
+        termination_grace_period_seconds: Some(PROBE_GRACE_SECONDS),
+        ..pod::probe("/healthz", CHECK_PORT, period_seconds, failures)
+    }
 }
 
 #[cfg(test)]
@@ -153,5 +162,10 @@ mod tests {
 
         assert!(probe.timeout_seconds >= Some(30));
         assert!(probe.period_seconds.unwrap() * probe.failure_threshold.unwrap() >= 300);
+
+        assert_eq!(pod.termination_grace_period_seconds, Some(600));
+        for probe in [probe, pod.containers[0].startup_probe.as_ref().unwrap()] {
+            assert_eq!(probe.termination_grace_period_seconds, Some(120));
+        }
     }
 }
