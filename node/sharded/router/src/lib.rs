@@ -24,6 +24,8 @@ mod schema;
 mod server;
 mod session;
 mod shards;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use operations::backup::{BackupCoordinator, BackupCoordinator as Coordinator, BackupOptions};
