@@ -62,6 +62,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "mariadb-tests/ddl" = Galera: "servers::galera::corpus::";
     "mariadb-tests/transfers" = Galera, core: "servers::galera::transfers::";
     "mariadb-tests/platform" = Galera: "servers::galera::platform::";
+    "mariadb-tests/busy" = Galera: "servers::galera::busy::";
     "mariadb-tests/votes" = Galera: "servers::galera::votes::";
     "mariadb-tests/waits" = Galera: "servers::galera::waits::", "servers::galera::logs::";
     "mariadb-tests/import" = Galera: "servers::galera::import::";

@@ -3,6 +3,7 @@
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
 mod appliers;
+mod busy;
 #[cfg(feature = "long")]
 mod compared;
 mod corpus;

@@ -1,12 +1,14 @@
 //! Passes the output of `mariadb-backup` on to the upload.
 //!
-//! While the member is Synced, a slow bucket only slows the backup down. At its end, `mariadb-backup` blocks commits on
-//! this member, which is then not Synced. It copies the definitions of all tables then, and the whole of each table that
-//! was created or rebuilt since its start. This output goes into a reserve in memory, and the rest onto the volume, so
-//! that the locks are released without waiting for the bucket.
+//! The bucket sets the pace. In two cases the output cannot wait for it, and goes into a reserve in memory and then onto
+//! the volume:
 //!
-//! If both stay full, the backup is given up. While another member joins, only the memory is used: this member may be
-//! its donor, and the transfer would wait for the whole backup.
+//! - **The bucket stalls.** The output includes the redo log, which the server soon overwrites. [`ReadAhead`] decides how
+//!   much is read then.
+//! - **`mariadb-backup` blocks commits** on this member at its end, which is then not Synced. It copies the definitions of
+//!   all tables then, and the whole of each table that was created or rebuilt since its start. If memory and volume stay
+//!   full, the backup is given up. While another member joins, only the size of the reserve is read: this member may be
+//!   its donor, and the transfer would wait for the whole backup.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,6 +26,12 @@ const RESERVE_BYTES: usize = if cfg!(test) { 1 << 20 } else { 32 << 20 };
 /// How long a member that is not Synced waits for the bucket, in total.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(100);
+/// A bucket that takes nothing for this time stalls.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// During a stall, the output is read at the first of these rates for which the room lasts [`STALL_TICKS`], or else at the
+/// last one. Up to half of it is redo log. At the speed of the disk, tables would use up the room in seconds.
+const BYTES_PER_TICK: [u64; 4] = [12_800_000, 6_400_000, 3_200_000, 1_600_000];
+const STALL_TICKS: u64 = 600;
 
 /// Who waits for `mariadb-backup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,10 +65,12 @@ pub(super) async fn pump(
     mut urgency_now: impl FnMut() -> Urgency,
 ) -> Result<(), PumpError> {
     // The spool stops growing, and is given up, before binary logs are removed for lack of room.
-    let may_grow = || room().map(|(free, total)| !is_volume_full(free / 5 * 2, total));
+    let may_grow = || room().map(|room| has_spare(room, 0));
     let may_stay = || room().map(|(free, total)| !is_volume_full(free / 2, total));
 
     let mut backlog = Backlog::default();
+    let mut ahead = ReadAhead::default();
+    let mut bytes_before_urgency = 0;
     let mut chunk = vec![0; CHUNK_BYTES];
     let (mut urgency, mut waited, mut has_ended) = (Urgency::None, Duration::ZERO, false);
     let mut ticks = tokio::time::interval(TICK);
@@ -68,18 +78,26 @@ pub(super) async fn pump(
 
     while !(has_ended && backlog.memory.is_empty()) {
         let may_read = match urgency {
-            Urgency::None => backlog.fits_into(2 * CHUNK_BYTES),
-            Urgency::JoinerWaits => backlog.fits_into(RESERVE_BYTES),
+            Urgency::None => backlog.fits_into(2 * CHUNK_BYTES) || ahead.allows_chunk(backlog.bytes()),
+            Urgency::JoinerWaits => {
+                let bytes_max = bytes_before_urgency + (RESERVE_BYTES - CHUNK_BYTES) as u64;
+                backlog.fits_into(RESERVE_BYTES) || (backlog.bytes() <= bytes_max && may_grow()?)
+            }
             Urgency::WritesWait => backlog.fits_into(RESERVE_BYTES) || may_grow()?,
         };
 
         tokio::select! {
             read = from.read(&mut chunk), if may_read && !has_ended => match read? {
                 0 => (has_ended, urgency) = (true, Urgency::None),
-                bytes => backlog.push(&chunk[..bytes], folder).await?,
+                bytes => {
+                    ahead.record_read(bytes);
+                    backlog.push(&chunk[..bytes], folder).await?;
+                }
             },
             written = to.write(backlog.memory.as_slices().0), if !backlog.memory.is_empty() => {
-                backlog.advance(written?).await?;
+                let bytes = written?;
+                ahead.record_sent(bytes);
+                backlog.advance(bytes).await?;
             }
             _ = ticks.tick() => {
                 if !may_read && urgency != Urgency::None {
@@ -94,10 +112,71 @@ pub(super) async fn pump(
                 if !has_ended {
                     urgency = urgency_now();
                 }
+                if urgency == Urgency::None {
+                    bytes_before_urgency = backlog.bytes();
+                }
+                let (free, total) = room()?;
+                ahead.tick((free + backlog.spooled_bytes(), total), !backlog.memory.is_empty());
             }
         }
     }
     Ok(to.shutdown().await?)
+}
+
+/// Whether a spool may take these bytes of the volume.
+fn has_spare((free, total): (u64, u64), bytes: u64) -> bool {
+    !is_volume_full(free.saturating_sub(bytes) / 5 * 2, total)
+}
+
+/// Keeps the output flowing during a stall, and while the backlog of a stall is sent.
+#[derive(Default)]
+struct ReadAhead {
+    allowed_bytes: u64,
+    /// How long the bucket has taken nothing of the backlog.
+    waited: Duration,
+    /// The free bytes that the volume would have without the spool, and its total bytes.
+    room: (u64, u64),
+}
+
+impl ReadAhead {
+    fn allows_chunk(&self, backlog_bytes: u64) -> bool {
+        self.allowed_bytes >= CHUNK_BYTES as u64 && self.has_room_for(backlog_bytes + CHUNK_BYTES as u64)
+    }
+
+    fn record_read(&mut self, bytes: usize) {
+        self.allowed_bytes = self.allowed_bytes.saturating_sub(bytes as u64);
+    }
+
+    /// The backlog shrinks slowly, because the bucket may be only just fast enough for the redo log.
+    fn record_sent(&mut self, bytes: usize) {
+        self.waited = Duration::ZERO;
+        self.allow(bytes as u64 * 7 / 8);
+    }
+
+    fn tick(&mut self, room: (u64, u64), has_backlog: bool) {
+        self.room = room;
+        if has_backlog {
+            self.waited += TICK;
+        } else {
+            self.allowed_bytes = 0;
+        }
+
+        if self.waited >= STALLED_AFTER {
+            let [.., slowest] = BYTES_PER_TICK;
+            let lasting = BYTES_PER_TICK.into_iter().find(|bytes| self.has_room_for(bytes * STALL_TICKS));
+            self.allow(lasting.unwrap_or(slowest));
+        }
+    }
+
+    /// What the program was too slow to use is not saved up for long.
+    fn allow(&mut self, bytes: u64) {
+        self.allowed_bytes = (self.allowed_bytes + bytes).min(2 * BYTES_PER_TICK[0]);
+    }
+
+    /// As much again stays free for what is copied while commits are blocked.
+    fn has_room_for(&self, backlog_bytes: u64) -> bool {
+        backlog_bytes <= BYTES_PER_TICK[0] * STALL_TICKS && has_spare(self.room, 2 * backlog_bytes)
+    }
 }
 
 /// The output that is not uploaded yet.
@@ -109,6 +188,14 @@ struct Backlog {
 }
 
 impl Backlog {
+    fn bytes(&self) -> u64 {
+        self.memory.len() as u64 + self.spooled_bytes()
+    }
+
+    fn spooled_bytes(&self) -> u64 {
+        self.spool.as_ref().map_or(0, Spool::bytes)
+    }
+
     /// Whether one more chunk can stay in this much memory.
     fn fits_into(&self, bytes_max: usize) -> bool {
         self.spool.is_none() && self.memory.len() + CHUNK_BYTES <= bytes_max
@@ -133,7 +220,7 @@ impl Backlog {
         {
             self.memory.extend(spool.pop(CHUNK_BYTES).await?);
         }
-        self.spool.take_if(|spool| spool.is_empty());
+        self.spool.take_if(|spool| spool.bytes() == 0);
         Ok(())
     }
 }
@@ -154,7 +241,7 @@ mod tests {
     async fn a_stalled_bucket_stops_the_backup_only_if_somebody_waits_and_the_error_says_why() {
         let folder = tempfile::tempdir().unwrap();
         for (urgency, free, bytes_max, expected) in [
-            (Urgency::None, VOLUME_BYTES, 2 * CHUNK_BYTES, "None"),
+            (Urgency::None, VOLUME_BYTES / 10, 2 * CHUNK_BYTES, "None"),
             (Urgency::JoinerWaits, VOLUME_BYTES, RESERVE_BYTES, "Some(Err(JoinerWaits))"),
             (Urgency::WritesWait, VOLUME_BYTES / 10, RESERVE_BYTES, "Some(Err(NoRoom))"),
         ] {
@@ -163,6 +250,57 @@ mod tests {
             assert_eq!(format!("{:?}", timeout(LONG, pumping).await.ok()), expected);
             assert!(u64::MAX - from.limit() <= bytes_max as u64 + 1);
         }
+    }
+
+    #[test]
+    fn output_flows_through_a_stall_of_a_minute_and_after_it_within_half_of_the_room() {
+        const SENT_PER_TICK: usize = 8 << 20;
+
+        for free in [5, 7, 11, 30, 900].map(|gib: u64| gib << 30) {
+            let room = (free, 1 << 40);
+            let mut ahead = ReadAhead::default();
+            let mut backlog = 0;
+            // Returns the bytes that were read, and the backlog.
+            let mut tick = |sent: usize| {
+                ahead.tick(room, true);
+                if sent > 0 {
+                    ahead.record_sent(sent);
+                }
+                backlog = u64::saturating_sub(backlog, sent as u64);
+                let before = backlog;
+                while ahead.allows_chunk(backlog) {
+                    ahead.record_read(CHUNK_BYTES);
+                    backlog += CHUNK_BYTES as u64;
+                }
+                assert!(has_spare(room, 2 * backlog) && backlog < 8 << 30);
+                (backlog - before, backlog)
+            };
+
+            let stall: Vec<u64> = (0..10 * STALL_TICKS).map(|_| tick(0).0).collect();
+            assert!(stall[..10].iter().all(|read| *read == 0), "a short wait is no stall");
+            assert!(stall[20..600].iter().all(|read| *read > 1_500_000), "{free}");
+
+            let after: Vec<_> = (0..10_000).map(|_| tick(SENT_PER_TICK)).collect();
+            assert!(after.iter().all(|(read, _)| *read >= 7 << 20));
+            assert!(after.last().unwrap().1 < SENT_PER_TICK as u64, "the backlog stays");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_backlog_of_a_stall_does_not_count_against_a_joiner() {
+        let (folder, urgency) = (tempfile::tempdir().unwrap(), Cell::new(Urgency::None));
+        let ((mut program, from), (to, _stalled)) = (duplex(65_537), duplex(1));
+        let sending = async {
+            program.write_all(&vec![7; 4 * RESERVE_BYTES]).await.unwrap();
+            sleep(WAIT_MAX).await;
+            urgency.set(Urgency::JoinerWaits);
+            sleep(2 * WAIT_MAX).await;
+            program.write_all(&vec![7; RESERVE_BYTES / 2]).await.expect("the backup was stopped");
+            program.write_all(&vec![7; RESERVE_BYTES]).await.unwrap_err();
+        };
+
+        let pumping = pump(from, to, folder.path(), || Ok((VOLUME_BYTES, VOLUME_BYTES)), || urgency.get());
+        assert!(matches!(tokio::join!(pumping, sending), (Err(PumpError::JoinerWaits), ())));
     }
 
     #[tokio::test(start_paused = true)]
@@ -202,7 +340,7 @@ mod tests {
                 let mut received = Vec::new();
                 while (&mut bucket).take(reads.u64(1..500_000)).read_to_end(&mut received).await.unwrap() > 0
                 {
-                    sleep(TICK * reads.u32(..8)).await;
+                    sleep(TICK * reads.u32(..30)).await;
                 }
                 received
             };
