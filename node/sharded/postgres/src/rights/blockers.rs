@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quartet_archive::superuser::LOCK_KEY;
+
 use super::connect;
 use crate::sql::{Local, SqlError};
 
@@ -13,10 +15,10 @@ const WITH_WAITS: &str = "WITH blockers AS MATERIALIZED (\
     SELECT unnest(pg_blocking_pids(pid)) AS pid FROM pg_locks WHERE waitstart < now() - interval '100 ms') \
     SELECT DISTINCT datname::text FROM blockers JOIN pg_stat_activity USING (pid) \
     WHERE NOT has_database_privilege(usesysid, datid, 'CREATE')";
-/// 1903518066 is the first key of the routers' advisory locks. Routers only try some of them, so nobody would wait.
+/// Routers only try some of their advisory locks, so nobody would wait.
 const END_HOLDERS_OF_KEYS: &str = "WITH holders AS MATERIALIZED (\
     SELECT DISTINCT pid, usename, datname FROM pg_locks JOIN pg_stat_activity USING (pid) \
-    WHERE locktype = 'advisory' AND classid = 1903518066 AND objsubid = 2 AND usename <> current_user) \
+    WHERE locktype = 'advisory' AND classid = $1 AND objsubid = 2 AND usename <> current_user) \
     SELECT usename::text, datname::text FROM holders WHERE pg_terminate_backend(pid)";
 
 /// Runs on a primary.
@@ -26,7 +28,7 @@ pub(crate) async fn end_blockers(local: Local) -> Result<(), SqlError> {
     let with_waits = server.prepare(WITH_WAITS).await?;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        for ended in server.query(&end_holders, &[]).await? {
+        for ended in server.query(&end_holders, &[&LOCK_KEY]).await? {
             report(ended.try_get(0)?, ended.try_get(1)?);
         }
 
