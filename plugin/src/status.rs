@@ -14,7 +14,7 @@ use crate::objects;
 use crate::progress;
 use crate::resource::Resource;
 
-const MEMBER_FIELDS: [&str; 10] = [
+const MEMBER_FIELDS: [&str; 11] = [
     "name",
     "role",
     "state",
@@ -22,6 +22,7 @@ const MEMBER_FIELDS: [&str; 10] = [
     "position",
     "receivedLsn",
     "lagBytes",
+    "replayLagBytes",
     "version",
     "host",
     "message",

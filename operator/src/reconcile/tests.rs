@@ -20,6 +20,7 @@ mod serving;
 mod standby;
 mod summaries;
 mod surroundings;
+mod switchovers;
 mod tokens;
 mod tools;
 mod toy;

@@ -1,7 +1,7 @@
 //! The instances of a shard: PostgreSQL with its instance manager.
 
 use k8s_openapi::api::{
-    core::v1::{Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Service, Volume},
+    core::v1::{Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Probe, Service, Volume},
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
@@ -38,8 +38,10 @@ const RUN: &str = "/run/postgresql";
 const SHARED_MEMORY: &str = "/dev/shm";
 /// The default request.
 const MEMORY: &str = "512Mi";
-/// Longer than the handover to another instance and the shutdown of the server.
-const GRACE_SECONDS: i64 = 60;
+/// A primary prepares its switchover for up to five minutes, and then shuts down.
+const GRACE_SECONDS: i64 = 600;
+/// A manager that fails its probes is unlikely to stop by itself.
+const PROBE_GRACE_SECONDS: i64 = 60;
 
 pub fn template<'a>(valid: &'a Valid, set: &'a Set, number: u16) -> Template<'a> {
     let (storage, policy) = (&valid.spec.storage, valid.spec.common.deletion_policy);
@@ -116,8 +118,8 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
             port("admin", admin::PORT),
         ]),
         // The manager handles the probes. It responds at once, even if its server takes long for a recovery or a copy.
-        startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 60)),
-        liveness_probe: Some(pod::probe("/healthz", CHECK_PORT, 10, 6)),
+        startup_probe: Some(health_probe(1, 60)),
+        liveness_probe: Some(health_probe(10, 6)),
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 2, 2)),
         resources: Some(pod::resources(&valid.spec.resources, "100m", MEMORY)),
         security_context: Some(pod::restricted()),
@@ -132,6 +134,13 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
             read_only("admin", ADMIN),
         ]),
         ..Container::default()
+    }
+}
+
+fn health_probe(period_seconds: i32, failures: i32) -> Probe {
+    Probe {
+        termination_grace_period_seconds: Some(PROBE_GRACE_SECONDS),
+        ..pod::probe("/healthz", CHECK_PORT, period_seconds, failures)
     }
 }
 

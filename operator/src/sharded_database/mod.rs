@@ -10,6 +10,7 @@ pub mod instances;
 pub mod moves;
 pub mod observe;
 pub mod plan;
+mod replay;
 pub mod routers;
 pub mod secrets;
 pub mod settings;
@@ -146,7 +147,7 @@ impl Kind for ShardedDatabases {
                 InstanceState::Initialising | InstanceState::Cloning | InstanceState::Rewinding => {
                     steps.add_volume(&instance, report.volume.size_bytes, report.volume.free_bytes);
                 }
-                _ if !shard.is_ready(*ordinal) => {
+                _ if !shard.is_ready(*ordinal) || replay::recorded(shard).is_some() => {
                     steps.add_done(format!("WAL of {instance}"), report.replayed.0);
                 }
                 _ => {}

@@ -11,8 +11,8 @@ use quartet_client::{database::InstanceState, moves::RECORD_FILE, preview::MoveO
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
-    Call, Observed, Plan, Shard, hibernation, instances, moves, recorded, routers, secrets, settings, survey,
-    switchover, validate::Valid,
+    Call, Observed, Plan, Shard, hibernation, instances, moves, recorded, replay, routers, secrets, settings,
+    survey, switchover, validate::Valid,
 };
 use crate::{
     children::{
@@ -331,6 +331,7 @@ fn children(
         if valid.spec.common.hibernated && !valid.follows() {
             hibernation::wait_for_replica(plan, shard, inputs.now);
         }
+        replay::wait(plan, valid, number, shard, inputs.now);
         plan.apply.extend(restore_labels(&set, members));
         plan.apply
             .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));

@@ -14,7 +14,7 @@ use crate::{children::Set, names};
 pub const PROMOTE: &str = "quartet.dev/promote";
 
 pub fn step(set: &Set, number: u16, shard: &Shard, operation: Uuid) -> Option<Plan> {
-    let (chosen, _) = shard.members.pods.iter().find(|(_, pod)| is_requested(pod))?;
+    let chosen = chosen(shard)?;
     let name = names::member(&set.name, *chosen);
     let waiting = |message: String| Some(Plan::wait(Reason::SwitchingOver, message));
     let primary = match (shard.report(*chosen).map(|report| report.state), shard.primary()) {
@@ -43,6 +43,11 @@ pub fn done(shard: &Shard, ordinal: u16) -> Option<(String, String)> {
     let is_primary = shard.primary()?.ordinal == u32::from(ordinal);
     (is_primary && is_requested(shard.members.pods.get(&ordinal)?))
         .then(|| (PROMOTE.to_owned(), "done".to_owned()))
+}
+
+/// The ordinal of the instance that is asked to become the primary.
+pub(super) fn chosen(shard: &Shard) -> Option<&u16> {
+    shard.members.pods.iter().find(|(_, pod)| is_requested(pod)).map(|(ordinal, _)| ordinal)
 }
 
 fn is_requested(pod: &Pod) -> bool {

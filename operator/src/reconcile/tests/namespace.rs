@@ -2,7 +2,7 @@
 //! say what their volumes contain.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -49,6 +49,10 @@ pub(super) struct Namespace {
     pub(super) about: Arc<Mutex<Description>>,
     /// Their answers on other paths.
     pub(super) answers: Arc<Mutex<BTreeMap<&'static str, Value>>>,
+    /// Merge patches of these answers, by a member's address and the path.
+    pub(super) differences: Arc<Mutex<BTreeMap<(String, String), Value>>>,
+    /// Those of the other paths that were requested.
+    pub(super) asked: Arc<Mutex<BTreeSet<String>>>,
     pub(super) watches: Watches,
     pub(super) reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
 }
@@ -94,10 +98,18 @@ impl Namespace {
         let describe = move || std::future::ready(Json(shared.lock().unwrap().clone()));
         let answers = Arc::<Mutex<BTreeMap<&str, Value>>>::default();
         let shared = answers.clone();
+        let differences = Arc::<Mutex<BTreeMap<(String, String), Value>>>::default();
+        let patches = differences.clone();
+        let asked = Arc::<Mutex<BTreeSet<String>>>::default();
+        let paths = asked.clone();
         let answer = move |uri: Uri| {
-            std::future::ready(
-                shared.lock().unwrap().get(uri.path()).cloned().map(Json).ok_or(StatusCode::NOT_FOUND),
-            )
+            paths.lock().unwrap().insert(uri.path().to_owned());
+            let mut found = shared.lock().unwrap().get(uri.path()).cloned();
+            let place = (uri.host().unwrap_or_default().to_owned(), uri.path().to_owned());
+            if let Some((found, patch)) = found.as_mut().zip(patches.lock().unwrap().get(&place)) {
+                json_patch::merge(found, patch);
+            }
+            std::future::ready(found.map(Json).ok_or(StatusCode::NOT_FOUND))
         };
         let routes = Router::new()
             .route(CONTENTS_PATH, get(contents))
@@ -111,6 +123,8 @@ impl Namespace {
             watches: Watches::start(&ctx.cache),
             about,
             answers,
+            differences,
+            asked,
             api,
             ctx,
             path,

@@ -108,3 +108,21 @@ fn a_hibernation_stops_the_primary_when_its_replica_streams_or_cannot_be_promote
     seen.shards[0].members.stateful_set.as_mut().unwrap().metadata.annotations = annotations;
     assert_eq!([100, 189, 190].map(|second| replicas(&seen, second)), [2, 2, 1]);
 }
+
+#[test]
+fn the_record_of_a_wait_for_replay_ends_with_the_update() {
+    let (store, mut seen) = running();
+    let annotations = |seen: &Observed| {
+        planned(&store, seen).stateful_set("store-shard-0").unwrap().metadata.annotations.clone()
+    };
+    let steady = annotations(&seen);
+
+    seen.shards[0] = shard("store-shard-0", ["new", "old"], true);
+    seen.shards[0].reports.get_mut(&1).unwrap().received.0 = 1 << 30;
+    let waiting = annotations(&seen);
+    assert!(waiting != steady && deleted(&store, &seen).is_empty());
+
+    seen.shards[0].members.stateful_set.as_mut().unwrap().metadata.annotations = waiting;
+    seen.shards[0].members.pods.insert(1, pod("store-shard-0-1", "new", true));
+    assert_eq!(annotations(&seen), steady);
+}
