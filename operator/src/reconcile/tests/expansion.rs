@@ -1,5 +1,7 @@
 //! Volumes that grow up to `storage.maxSize`.
 
+use std::sync::Arc;
+
 use quartet_test_support::sized;
 use serde_json::{Value, json};
 
@@ -10,6 +12,7 @@ use super::{
 };
 use crate::{
     fixture::{random, seeds},
+    kube::cache::Cache,
     members::expansion::bytes,
 };
 
@@ -115,6 +118,30 @@ async fn a_full_volume_grows_to_its_limit_without_a_restart_and_its_replacement_
 }
 
 #[tokio::test]
+async fn a_refused_expansion_is_reported_and_refuses_no_spec() {
+    let mut namespace = Namespace::serving_storage(&spec()).await;
+    // It would keep the classes for a minute.
+    namespace.ctx.cache = Cache::default();
+    let allow = |allows: bool| {
+        let classes = "/apis/storage.k8s.io/v1/storageclasses";
+        namespace.api.edit(classes, |list| list["items"][0]["allowVolumeExpansion"] = json!(allows));
+    };
+    allow(false);
+    namespace.report_gib(10, 100);
+    namespace.assert_blocked("ExpansionNotAllowed", "StorageClass \"standard\"").await;
+
+    allow(true);
+    namespace.api.deny("125Gi");
+    namespace.report_gib(85, 100);
+    namespace.set_limit(Some("2Ti"));
+    namespace.assert_blocked("ExpansionFailed", "admission webhook denied").await;
+
+    namespace.api.deny("nothing");
+    namespace.settle().await;
+    assert_eq!((namespace.requested_gib(), namespace.condition(BLOCKED)), (125, String::new()));
+}
+
+#[tokio::test]
 async fn a_volume_grows_again_only_after_its_file_system() {
     // The second is a directory on its host's disk.
     for total in [100, 500] {
@@ -181,10 +208,46 @@ async fn replicas_and_the_check_of_a_move_get_the_grown_size_but_routers_do_not(
 }
 
 #[tokio::test]
+async fn a_crash_around_the_write_of_a_claim_expands_it_once() {
+    let mut namespace = Namespace::serving_storage(&spec()).await;
+    namespace.report_gib(90, 100);
+    let before = namespace.api.fork();
+
+    let mut run = async |fault: Option<(usize, Fault)>| {
+        namespace.api = before.fork();
+        namespace.ctx.client = namespace.api.client();
+        namespace.ctx.cache = Cache::default();
+        namespace.ctx.written = Arc::default();
+        namespace.api.state().fault = fault;
+        namespace.operate().await;
+        let requests = namespace.api.state().requests;
+        let first = (requests, namespace.requested_gib());
+
+        namespace.settle().await;
+        assert_eq!(
+            (namespace.requested_gib(), namespace.condition(BLOCKED)),
+            (125, String::new()),
+            "{fault:?}"
+        );
+        first
+    };
+
+    let (requests, _) = run(None).await;
+    for request in (1..=requests).rev() {
+        let (_, requested) = run(Some((request, Fault::Before))).await;
+        if requested == 100 {
+            assert_eq!(run(Some((request, Fault::After))).await.1, 125, "this request is the write");
+            return;
+        }
+    }
+    panic!("no request expands the claim");
+}
+
+#[tokio::test]
 async fn crashes_and_stale_reads_neither_skip_nor_repeat_a_step() {
     const SIZES: [u64; 5] = [100, 125, 157, 197, 200];
 
-    for seed in seeds(16) {
+    for seed in seeds(8) {
         let mut random = random(seed);
         let namespace = Namespace::serving_storage(&spec()).await;
         namespace.set_limit(Some("200Gi"));
@@ -192,7 +255,8 @@ async fn crashes_and_stale_reads_neither_skip_nor_repeat_a_step() {
         let pods = namespace.pod_uids();
 
         let [mut requested, mut capacity, mut file_system] = [100; 3];
-        for _ in 0..sized(30, 60) {
+        let mut requests_max = 1;
+        for _ in 0..sized(20, 60) {
             match random(3) {
                 0 => {
                     namespace.provide();
@@ -203,10 +267,12 @@ async fn crashes_and_stale_reads_neither_skip_nor_repeat_a_step() {
             }
             namespace.report_gib(file_system - 1, file_system);
             let faults = [Fault::Before, Fault::After, Fault::Status(409), Fault::Status(500)];
-            let [request, fault] = [40, 4].map(|bound| usize::try_from(random(bound)).unwrap());
+            let [request, fault] = [requests_max, 4].map(|bound| usize::try_from(random(bound)).unwrap());
             namespace.api.fail(request, faults[fault]);
             namespace.watches.delay(random(u64::MAX));
+            let first = namespace.api.state().requests;
             namespace.round().await;
+            requests_max = requests_max.max((namespace.api.state().requests - first) as u64);
 
             let now = namespace.requested_gib();
             let is_next = SIZES.windows(2).any(|step| step == [file_system, now]);
