@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["default"]' || '[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]') }}
+        part: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["default"]' || '[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]') }}
     env:
       CARGO_INCREMENTAL: 0
       CARGO_TARGET_DIR: ${{ github.workspace }}/target
@@ -54,7 +54,7 @@ jobs:
           cache-on-failure: true
       # Root is for installing packages and for the routes to pods.
       - name: Run the tests on kind
-        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ matrix.part != 'default' && format('--all --part {0}/10', matrix.part) || '' }}
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ matrix.part != 'default' && format('--all --part {0}/12', matrix.part) || '' }}
       - name: Let the cache read what root has written
         if: always()
         run: sudo chown -R "$USER" target ~/.cargo ~/.cache/quartet

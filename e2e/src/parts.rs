@@ -154,8 +154,8 @@ mod tests {
     }
 
     #[test]
-    fn ten_parts_are_expected_to_take_at_most_50_minutes_each() {
-        let expected: Vec<_> = Chosen::all().divide(10).iter().map(Chosen::seconds).collect();
+    fn twelve_parts_are_expected_to_take_at_most_50_minutes_each() {
+        let expected: Vec<_> = Chosen::all().divide(12).iter().map(Chosen::seconds).collect();
         assert!(expected.iter().all(|seconds| *seconds <= 50 * 60), "{expected:?}");
     }
 
