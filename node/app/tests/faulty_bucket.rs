@@ -130,6 +130,11 @@ impl FaultyBucket {
         self.rules().requests.iter().filter(|it| texts.iter().all(|text| it.contains(text))).count()
     }
 
+    /// In both directions, since the start or the last [`Self::release`].
+    pub(crate) fn passed_bytes(&self) -> u64 {
+        u64::MAX - *self.left.borrow()
+    }
+
     pub(crate) fn hold_after(&self, bytes: u64) {
         self.left.send_replace(bytes);
     }

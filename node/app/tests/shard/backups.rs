@@ -2,6 +2,8 @@
 
 mod faults;
 mod options;
+mod resume;
+mod standby;
 #[cfg(feature = "long")]
 mod timeouts;
 
@@ -98,7 +100,7 @@ async fn transfers_add_up_at_a_chosen_time_after_a_failover() {
     let target = server.target(KIND, "new");
     set_target(new.folder.path(), &target);
     assert_eq!(begin(&mut new, &restore).await.unwrap().backup, name);
-    for (shard, file) in [(0, "new/base"), (1, "new/recovery.signal")] {
+    for (shard, file) in [(0, "restore/base"), (1, "restore/standby.signal")] {
         let instance = &mut new.shards[shard][0];
         let has_begun = || instance.data().join(file).exists() || instance.data().join("pgdata").exists();
         until("the restore has begun", async || has_begun().then_some(())).await;

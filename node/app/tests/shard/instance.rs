@@ -88,9 +88,9 @@ impl Instance {
 
     /// Signals the processes of PostgreSQL that have `title` in their command line. False if there is none.
     pub(crate) fn signal_server(&self, which: Signal, title: &str) -> bool {
-        let data = self.data().join("pgdata");
+        let data = ["pgdata", "restore"].map(|folder| self.data().join(folder));
         let is_meant = |process: &PathBuf| {
-            std::fs::read_link(process.join("cwd")).is_ok_and(|folder| folder == data)
+            std::fs::read_link(process.join("cwd")).is_ok_and(|folder| data.contains(&folder))
                 && std::fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains(title))
         };
         let processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
@@ -138,6 +138,12 @@ impl Instance {
             quartet_client::http().build().unwrap().get(format!("http://{}/metrics", loopback(self.http)));
         let text = request.send().await.ok()?.text().await.ok()?;
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    pub(crate) async fn is_ready(&self) -> bool {
+        let request =
+            quartet_client::http().build().unwrap().get(format!("http://{}/readyz", loopback(self.http)));
+        request.send().await.is_ok_and(|answer| answer.status().is_success())
     }
 
     /// Whether PostgreSQL has these certificates.

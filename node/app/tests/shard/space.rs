@@ -26,7 +26,7 @@ impl Small {
         small
     }
 
-    fn mount(instances: usize) -> Self {
+    pub(super) fn mount(instances: usize) -> Self {
         let init_sql = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
         let cluster = Cluster::new(&Layout { shards: vec![instances], init_sql, ..Layout::default() });
         let mounts = cluster.shards[0].iter().map(Instance::data).collect();
