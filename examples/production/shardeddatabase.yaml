@@ -38,6 +38,7 @@ spec:
     s3: {bucket: quartet-backups, prefix: prod, secretRef: {name: backup-bucket}}
     schedule: "40 3 * * *" # UTC
     keep: 7
+    fullEvery: 7d # the backups between are differential
   scheduling:
     # priorityClassName: databases
     # Have room in three zones before you apply this: a member stays in the zone of its volume. Remove the second entry

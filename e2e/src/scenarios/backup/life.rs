@@ -70,6 +70,11 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
     step("old backup removed", life.is_removed(&cluster, &first.name)).await?;
     step("verified", steps::verified(&cluster)).await?;
     steps::metrics(&cluster, true, Some(&third)).await?;
+    let last = if S::Kind::title() == "ShardedDatabase" {
+        step("differential backup", back_up_changes(&cluster, &third)).await?
+    } else {
+        third
+    };
 
     let time = step("written after the backup", saved.write_late(&cluster)).await?;
     let (secret, key) = S::CREDENTIAL;
@@ -82,10 +87,10 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
         restore["time"] = json!(time);
     }
     let cluster =
-        step("restored", life.interrupt_restore::<S>(with(&spec, "restore", restore), &third)).await?;
+        step("restored", life.interrupt_restore::<S>(with(&spec, "restore", restore), &last)).await?;
     ensure!(cluster.secret_value(secret, key).await? != old, "the Secret {secret} has its old value");
     step("checked", saved.check(&cluster)).await?;
-    step("restored resource backed up", life.has_own_folder(&cluster, &third)).await?;
+    step("restored resource backed up", life.has_own_folder(&cluster, &last)).await?;
     tokio::try_join!(stage.clear(), server.stage.clear()).map(drop)
 }
 
@@ -110,6 +115,21 @@ async fn wrong_key_is_reported<K: Kind>(cluster: &Subject<K>) -> Result<()> {
     is(&status, "BackedUp", "False", "BackupFailed")?;
     ensure!(backups(&status)?.backups.is_empty(), "a backup is listed");
     Ok(())
+}
+
+/// Follows "Differential backups" in the manual.
+async fn back_up_changes<K: Kind>(cluster: &Subject<K>, full: &StoredBackup) -> Result<StoredBackup> {
+    cluster.change(json!({"backup": {"fullEvery": "7d"}})).await?;
+    cluster.ready(SOON).await?;
+
+    let backup = steps::back_up(cluster).await?;
+    ensure!(
+        backup.base.as_ref() == Some(&full.name) && backup.bytes < full.bytes,
+        "{backup:?} follows {full:?}"
+    );
+    cluster.tells(Told::Event("BackedUp"), &[&backup.name, &full.name]).await?;
+    steps::verified(cluster).await?;
+    Ok(backup)
 }
 
 impl Life {

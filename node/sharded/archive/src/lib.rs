@@ -65,6 +65,9 @@ pub struct Job {
     pub id: String,
     pub stanza: Stanza,
     pub task: Task,
+    /// Whether a backup copies only the files that have changed since the newest full one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub differential: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,11 +79,12 @@ pub enum Task {
     Keep(Vec<String>),
 }
 
-/// A full backup of one shard.
+/// A backup of one shard, full or differential.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
     /// pgBackRest's name for it.
     pub label: String,
+    /// What a restore downloads.
     pub bytes: u64,
 }
 

@@ -113,14 +113,15 @@ impl Archiver {
         }
     }
 
-    async fn run_job(&self, target: &Target, Job { stanza, task, .. }: &Job) -> Result<Option<Base>, Error> {
+    async fn run_job(&self, target: &Target, job: &Job) -> Result<Option<Base>, Error> {
+        let Job { stanza, task, differential, .. } = job;
         let cluster = self.options.backups.open(&target.s3)?.child(&target.cluster);
         match task {
             Task::BackUp => {
                 let running = self.options.backups.journal().begin(LongTask::Backup, None);
                 let cluster = cluster.counting(&running);
                 let repository = Repository::open(self.instance.clone(), &target.s3, &cluster).await?;
-                repository.back_up(stanza).await.map(Some)
+                repository.back_up(stanza, *differential).await.map(Some)
             }
             Task::Keep(labels) => Store::new(&cluster, stanza).keep(labels).await.map(|()| None),
         }

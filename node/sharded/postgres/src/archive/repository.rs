@@ -104,17 +104,18 @@ impl Repository {
         self.run(stanza, "archive-push", &[self.data(), file.display().to_string()]).await
     }
 
-    pub(super) async fn back_up(&self, stanza: &Stanza) -> Result<Base, Error> {
+    pub(super) async fn back_up(&self, stanza: &Stanza, differential: bool) -> Result<Base, Error> {
         let store = Store::new(&self.cluster, stanza);
         let before = store.labels().await?.pop_last();
         // Retention tries again, and reports its errors.
         if let Err(error) = store.remove_unfinished().await {
             tracing::warn!(%error, "cannot remove the rest of a failed backup");
         }
-        self.run(stanza, "backup", &[self.server(), vec!["--type=full".into()]].concat()).await?;
+        let kind = if differential { "--type=diff" } else { "--type=full" };
+        self.run(stanza, "backup", &[self.server(), vec![kind.into()]].concat()).await?;
         let label = store.labels().await?.pop_last().filter(|label| Some(label) > before.as_ref());
         let label = label.ok_or_else(|| Error::new("pgBackRest does not list its backup"))?;
-        Ok(Base { bytes: store.contents(&label).await?.bytes(), label })
+        Ok(Base { bytes: store.contents(&label).await?.restored_bytes(), label })
     }
 
     /// Checks every file, downloads only those that differ, and writes no settings for the recovery.

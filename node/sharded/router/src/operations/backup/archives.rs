@@ -90,9 +90,9 @@ impl BackupCoordinator {
     }
 
     /// The manager ends a backup that makes no progress.
-    pub(super) async fn base_backup(&self, archive: &Archive) -> Result<Base, Error> {
+    pub(super) async fn base_backup(&self, archive: &Archive, differential: bool) -> Result<Base, Error> {
         let (id, stanza) = (uuid::Uuid::new_v4().to_string(), archive.end.stanza.clone());
-        let job = Job { id, stanza, task: Task::BackUp };
+        let job = Job { id, stanza, task: Task::BackUp, differential };
         let failed = |why: String| of_shard(archive.primary.shard, &why);
         self.ask(&archive.manager, Some(&job)).await.map_err(failed)?;
         let look = |report: Report| {

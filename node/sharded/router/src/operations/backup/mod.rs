@@ -3,6 +3,7 @@
 //! Routers do not coordinate: each one makes a point when the newest in the bucket is old enough.
 
 mod archives;
+mod differential;
 mod point;
 mod source;
 mod standby;

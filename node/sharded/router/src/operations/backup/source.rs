@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::BackupCoordinator;
 use super::archives::{self, of_shard};
+use super::differential::ensure_built_on;
 
 /// How long to wait for the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to
 /// reach all pods.
@@ -31,7 +32,8 @@ impl Source for BackupCoordinator {
                 archives => break archives?,
             }
         };
-        let shards = try_join_all(archives.iter().map(|it| self.base_backup(it))).await?;
+        let full = self.next_base(backup.cluster(), &archives).await?;
+        let shards = try_join_all(archives.iter().map(|it| self.base_backup(it, full.is_some()))).await?;
         // On the same primaries, so the WAL of the base backups is archived when that of the point is.
         let point = self.make_point(&archives, None, RETRY_PERIOD).await?;
         point.store(backup.cluster()).await?;
@@ -40,14 +42,22 @@ impl Source for BackupCoordinator {
             admin.value("SELECT current_setting('server_version_num')::int / 10000").await
         };
         let version = version.await.map_err(|error| of_shard(0, &error.describe()))?;
-        backup.add_bytes(shards.iter().map(|base| base.bytes).sum());
+
+        let mut damage = None;
         for (stanza, base) in point.stanzas().zip(&shards) {
-            if let Some(damage) = Store::new(backup.cluster(), stanza).contents(&base.label).await?.damage() {
-                backup.mark_damaged(format!("shard {}: {damage}", stanza.shard())).await?;
-                break;
-            }
+            let contents = Store::new(backup.cluster(), stanza).contents(&base.label).await?;
+            backup.add_bytes(contents.bytes());
+            damage = damage.or(contents.damage().map(|why| format!("shard {}: {why}", stanza.shard())));
         }
-        Ok(json!(Details { version, shards, point }))
+        if let Some(why) = damage {
+            backup.mark_damaged(why).await?;
+        }
+
+        let details = Details { version, shards, point };
+        let Some(full) = full else { return Ok(json!(details)) };
+        ensure_built_on(&full, &details)?;
+        backup.set_base(&full);
+        Ok(details.as_differential())
     }
 
     fn watches_progress(&self) -> bool {
