@@ -110,15 +110,23 @@ impl<'a> Gate<'a> {
 }
 
 /// Lets a commit hold the gate in its transactions. The first instance runs `first_step` as soon as it has its gate.
-pub(super) async fn enter(instances: &mut [&mut ServerConnection], first_step: &str) -> Result<()> {
+///
+/// Returns the statements that the others must send before PREPARE. The second of two instances waits for its gate with
+/// these: that needs no try and no request of its own, and nothing else is prepared meanwhile.
+pub(super) async fn enter(instances: &mut [&mut ServerConnection], first_step: &str) -> Result<String> {
     // The gate's own limit for idle time counts from here on.
     for instance in instances.iter_mut() {
         instance.keep_open = false;
     }
 
     let party = Party::Commit { first_step };
+    if instances.len() == 2 {
+        party.take_after(0, &mut instances[..1]).await?;
+        return Ok(format!("SET LOCAL lock_timeout = 0; {};", party.lock()));
+    }
     let held = party.try_after(0, instances).await?;
-    party.take_after(held, instances).await
+    party.take_after(held, instances).await?;
+    Ok(String::new())
 }
 
 #[derive(Clone, Copy)]

@@ -105,12 +105,13 @@ impl Committer<'_> {
         self.shards.commits.inc();
         let _open = Counted::new(&self.shards.open_commits);
         let prepared = PreparedTransaction { decider: writers[0].target.shard, id: uuid::Uuid::now_v7() };
-        gate::enter(writers, &format!("INSERT INTO quartet.decisions (id) VALUES ('{}');", prepared.id))
-            .await?;
+        let decision = format!("INSERT INTO quartet.decisions (id) VALUES ('{}');", prepared.id);
+        let last_gate = gate::enter(writers, &decision).await?;
+        let request = format!("{last_gate}{DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'");
         let [decider, others @ ..] = writers else { return Ok(()) };
 
         // One that fails may be prepared anyway. Recovery finds it.
-        let answers = join_all(others.iter_mut().map(|other| prepare(other, prepared))).await;
+        let answers = join_all(others.iter_mut().map(|other| prepare(other, &request))).await;
         let are_prepared: Vec<bool> = answers.iter().map(Result::is_ok).collect();
         let outcome = match answers.into_iter().find_map(Result::err) {
             Some(error) => Err(error),
@@ -211,8 +212,8 @@ async fn check_alive(instance: &mut ServerConnection) -> Result<()> {
     Ok(instance.interrupts.check()?)
 }
 
-async fn prepare(instance: &mut ServerConnection, prepared: PreparedTransaction) -> Result<()> {
-    let sql = with_replica(instance, format!("{DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"));
+async fn prepare(instance: &mut ServerConnection, request: &str) -> Result<()> {
+    let sql = with_replica(instance, request.to_owned());
     match instance.query(&sql).await {
         // Nothing is decided yet, so the outcome is known.
         Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {

@@ -62,7 +62,7 @@ fn begin_needs_no_request_of_its_own_and_nothing_runs_if_it_fails() {
     test(async |cluster| {
         let (relay, client) = (Relay::before(&cluster).await, cluster.client().await);
         run(&client, "INSERT INTO data VALUES (1), (9)").await;
-        for (keys, expected) in [(&[2][..], 2), (&[3, 8], 7)] {
+        for (keys, expected) in [(&[2][..], 2), (&[3, 8], 6)] {
             relay.requests.store(0, SeqCst);
             for (begin, key) in ["BEGIN;", ""].iter().zip(keys) {
                 run(&client, &format!("{begin} INSERT INTO data VALUES ({key})")).await;

@@ -37,6 +37,33 @@ fn a_read_that_waits_for_an_index_or_a_partition_leaves_the_gate_open() {
 }
 
 #[test]
+fn a_commit_on_two_shards_prepares_nothing_while_either_gate_is_closed() {
+    test(async |cluster| {
+        let (client, last) = (cluster.client().await, cluster.shards[1].superuser().await);
+        run(&client, "INSERT INTO data VALUES (1), (9); SET lock_timeout = '50ms'").await;
+        let held = "SELECT (SELECT count(*) FROM pg_prepared_xacts) + count(*) FROM pg_locks
+            WHERE relation = 'quartet.gate'::regclass AND granted AND mode = 'RowExclusiveLock'";
+
+        for (shard, cancels, value) in [(0, false, "0"), (1, true, "0"), (1, false, "1")] {
+            let gate = cluster.shards[shard].superuser().await;
+            run(&client, &format!("BEGIN; UPDATE data SET value = '{shard}'")).await;
+            run(&gate, "BEGIN; LOCK quartet.gate IN SHARE MODE").await;
+            let check = async {
+                cluster.shards[shard].until(WAITS).await;
+                assert_eq!(lines(&last, held).await, ["0"]);
+                if cancels {
+                    client.cancel_token().cancel_query(tokio_postgres::NoTls).await.unwrap();
+                    cluster.shards[shard].until(&format!("NOT {WAITS}")).await;
+                }
+                run(&gate, "ROLLBACK").await;
+            };
+            assert_eq!(tokio::join!(client.batch_execute("COMMIT"), check).0.is_err(), cancels);
+            assert_eq!(lines(&client, "SELECT value FROM data").await, [value; 2]);
+        }
+    });
+}
+
+#[test]
 fn a_migration_waits_for_a_transaction_of_one_tenant_that_has_read_shard_0() {
     test(async |cluster| {
         let (client, migrator) = (cluster.client().await, cluster.other_client().await);
