@@ -4,10 +4,12 @@
 //! Each shard has an asynchronous replica.
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
+mod cpu_limit;
 mod distance;
 pub(super) mod lookups;
 mod migrations;
 pub(super) mod moves;
+mod scaling;
 mod servers;
 pub(super) mod tpch;
 
@@ -25,11 +27,21 @@ use crate::machine::{packages, rust};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::wait::until;
-use servers::{Database, Layout, Process, start_pgbouncer};
+use servers::{Database, Layout, Process, scram_secret, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
-const PARTS: [&str; 7] =
-    ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows", DISTANT, MIGRATIONS];
+const PARTS: [&str; 9] = [
+    "idle_clients",
+    "select_prepared",
+    "select_new_text",
+    "connections",
+    "tpc_b",
+    "copy_rows",
+    SCALING,
+    DISTANT,
+    MIGRATIONS,
+];
+const SCALING: &str = "scaling";
 const DISTANT: &str = "distant";
 const MIGRATIONS: &str = "migrations";
 const ROUNDS: usize = 3;
@@ -66,11 +78,12 @@ INSERT INTO @_history VALUES (:account, :teller, :branch, :delta, CURRENT_TIMEST
 END;
 ";
 
-/// Name, script and protocol.
-const WORKLOADS: [(&str, &str, &str); 3] = [
-    ("select_prepared", SELECT, "prepared"),
-    ("select_new_text", SELECT, "simple"),
-    ("tpc_b", TPC_B, "prepared"),
+/// Name, script and options of pgbench.
+const WORKLOADS: [(&str, &str, &str); 4] = [
+    ("select_prepared", SELECT, "-M prepared"),
+    ("select_new_text", SELECT, "-M simple"),
+    ("connections", SELECT, "-M simple --connect"),
+    ("tpc_b", TPC_B, "-M prepared"),
 ];
 
 struct System<'a> {
@@ -88,8 +101,12 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let node = settings::node(progress, rust::installed_node(paths)).await?;
     in_folder(async |folder| {
         let mut result = json!({});
-        if wanted.iter().any(|part| ![DISTANT, MIGRATIONS].contains(part)) {
+        if wanted.iter().any(|part| ![SCALING, DISTANT, MIGRATIONS].contains(part)) {
             result = measure(&node, folder, &wanted, progress).await?;
+        }
+        if wanted.contains(&SCALING) {
+            result[SCALING] = scaling::measure(&node, folder).await?;
+            progress.note(&format!("{SCALING}: {}", result[SCALING]));
         }
         if wanted.contains(&DISTANT) {
             distance::measure(&node, folder, progress, &mut result).await?;
@@ -118,7 +135,8 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
     let plain = Database::start(node, &folder.join("plain"), layout)?;
     let router = System::router("router", &plain);
     let direct = router.direct().await?;
-    let (pgbouncer, port) = start_pgbouncer(direct.port, folder)?;
+    let secret = scram_secret(direct.port, &folder.join("plain")).await?;
+    let (pgbouncer, port) = start_pgbouncer(direct.port, &secret, folder)?;
     let bouncer = System { name: "PgBouncer", port, proxy: Some(&pgbouncer), ..direct };
     until("PgBouncer", START_DEADLINE, async || bouncer.sql("SELECT 1").await).await?;
     let secured = Database::start(node, &folder.join("tls"), Layout { is_secured: true, ..layout })?;
@@ -145,8 +163,12 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
         }
     }
     let systems = [direct, bouncer, whole, router, secured];
-    for (name, script, protocol) in WORKLOADS.into_iter().filter(|(name, ..)| wanted.contains(name)) {
-        result[name] = compare(&systems, async |it| it.pgbench(script, protocol, folder).await).await?;
+    for (name, script, options) in WORKLOADS.into_iter().filter(|(name, ..)| wanted.contains(name)) {
+        // Fills the pools.
+        for system in &systems {
+            system.pgbench(script, options, 1, folder).await?;
+        }
+        result[name] = compare(&systems, async |it| it.pgbench(script, options, 4, folder).await).await?;
         progress.note(&format!("{name}: {}", result[name]));
     }
     if wanted.contains(&"copy_rows") {
@@ -229,9 +251,10 @@ impl<'a> System<'a> {
         Ok(Command::new("psql").args(["-XAt", "-c", sql, &self.uri()]).text().await?)
     }
 
-    async fn pgbench(&self, script: &str, protocol: &str, folder: &Path) -> Result<(f64, f64)> {
+    async fn pgbench(&self, script: &str, options: &str, seconds: u32, folder: &Path) -> Result<(f64, f64)> {
         let script = write(folder, "script", &script.replace('@', self.tables))?;
-        let pgbench = Command::new("pgbench").args(["-n", "-c", "16", "-j", "2", "-T", "4", "-M", protocol]);
+        let pgbench = Command::new("pgbench").args(["-n", "-c", "16", "-j", "2", "-T", &seconds.to_string()]);
+        let pgbench = pgbench.args(options.split(' '));
         let report = pgbench.arg("-f").arg(script).arg(self.uri()).env("LC_ALL", "C").text().await?;
         Ok((number_after(&report, "actually processed:")?, number_after(&report, "tps =")?))
     }

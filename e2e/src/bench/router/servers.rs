@@ -30,7 +30,7 @@ pub(super) struct Layout {
 /// One router and its instances. The user, password and database are `app`.
 pub(super) struct Database {
     /// Stopped first, because a primary needs its lease to shut down cleanly.
-    _shards: Vec<Process>,
+    pub(super) managers: Vec<Process>,
     pub(super) router: Process,
     pub(super) port: u16,
     /// With TLS, the file with the CA.
@@ -88,7 +88,7 @@ impl Database {
             shards.push(start(&format!("shard-{shard}-{id}"), words)?);
             addresses.push((address, sql));
         }
-        Ok(Self { _shards: shards, router, port, ca: layout.is_secured.then(|| folder.join(CA)), addresses })
+        Ok(Self { managers: shards, router, port, ca: layout.is_secured.then(|| folder.join(CA)), addresses })
     }
 }
 
@@ -123,12 +123,22 @@ fn write_settings(folder: &Path, layout: Layout, topology: &str) -> Result<()> {
     Ok(())
 }
 
+/// What the server stores for the user `app`. With the password itself, PgBouncer would derive this at each login.
+pub(super) async fn scram_secret(port: u16, folder: &Path) -> Result<String> {
+    let password = std::fs::read_to_string(folder.join("passwords").join(INTERNAL_USER))?;
+    let uri = format!("postgresql://{INTERNAL_USER}:{password}@127.0.0.1:{port}/postgres");
+    let sql = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'";
+    Ok(crate::command::Command::new("psql").args(["-XAt", "-c", sql, &uri]).text().await?.trim().to_owned())
+}
+
 /// It pools sessions, which costs it least. Before version 1.21, it has no other mode for prepared statements.
-pub(super) fn start_pgbouncer(server_port: u16, folder: &Path) -> Result<(Process, u16)> {
-    let ([port], users) = (free_ports()?, write(folder, "users", "\"app\" \"app\"\n")?);
+pub(super) fn start_pgbouncer(server_port: u16, secret: &str, folder: &Path) -> Result<(Process, u16)> {
+    let ([port], users) = (free_ports()?, write(folder, "users", &format!("\"app\" \"{secret}\"\n"))?);
     let config = format!(
-        "[databases]\napp = host=127.0.0.1 port={server_port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = session\n",
+        "[databases]\napp = host=127.0.0.1 port={server_port}\n\
+         [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = session\n\
+         log_connections = 0\nlog_disconnections = 0\n",
         users.display()
     );
     let installed = Path::new("/usr/sbin/pgbouncer");
