@@ -78,6 +78,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "postgres-tests/elections" = Sharded: "servers::shard::elections::", "servers::shard::rebuild::";
     "postgres-tests/space" = Sharded: "servers::shard::space::", "servers::shard::streams::";
     "postgres-backup-tests" = Sharded: "servers::shard::backups::", "servers::shard::postgis::";
+    "postgres-differential-tests" = Sharded: "servers::shard::backups::differential::";
     "move-tests/others" = Sharded: "servers::shard::moves::";
     "move-tests/faults" = Sharded, only_long: "servers::shard::moves::faults::";
     "move-tests/stalls" = Sharded: "servers::shard::moves::stalls::";

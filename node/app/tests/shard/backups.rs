@@ -1,5 +1,6 @@
 //! Backups with pgBackRest into a StorageCluster, and restores into new clusters.
 
+mod differential;
 mod faults;
 mod options;
 mod resume;
