@@ -115,8 +115,11 @@ impl Replay<'_> {
             reached = piece.to;
             reserved.add(piece.sequences);
 
-            let (free, _) = self.volume.room().map_err(write_error)?;
-            if reached.at != until && progress.downloaded_bytes > BATCH_BYTES_MAX.min(free / 8) {
+            let (free, total) = self.volume.room().map_err(write_error)?;
+            let is_large = progress.downloaded_bytes > BATCH_BYTES_MAX.min(free / 8);
+            let nears_reserve =
+                quartet_client::galera::is_volume_full(free.saturating_sub(progress.downloaded_bytes), total);
+            if reached.at != until && (is_large || nears_reserve) {
                 self.apply(log, reached, progress).await?;
                 progress.earlier_bytes += progress.downloaded_bytes;
                 log = self.new_log().await.map_err(write_error)?;
