@@ -1,5 +1,6 @@
 //! The options of backups in the control loop of each kind.
 
+use quartet_client::additions;
 use quartet_client::backup::{BACKUP_FILE, options::FILE};
 use serde_json::{Value, json};
 
@@ -58,5 +59,22 @@ async fn a_bucket_with_demands_has_the_same_network_policy_and_waits_for_new_mem
         namespace.settle().await;
         let backed_up = namespace.condition("BackedUp");
         assert!(backed_up.starts_with("BackupPending"), "{backed_up}");
+    }
+}
+
+#[tokio::test]
+async fn differential_backups_begin_when_all_members_know_them() {
+    let [.., namespace] = Namespace::of_each_kind(&backup()).await;
+    namespace.settle().await;
+    namespace.change(&json!({"spec": {"backup": {"fullEvery": "1h"}}}));
+    namespace.settle().await;
+    assert_eq!(namespace.file(additions::FILE), None, "no member has answered");
+
+    namespace.connect();
+    let on = Some(r#"{"fullEverySeconds":3600}"#);
+    for (level, file) in [(3, None), (4, on)] {
+        namespace.about.lock().unwrap().about.level = level;
+        namespace.settle().await;
+        assert_eq!(namespace.file(additions::FILE).as_deref(), file, "level {level}");
     }
 }
