@@ -7,6 +7,7 @@ mod http;
 mod operator;
 mod processor;
 mod rates;
+mod recovery;
 mod resp;
 mod router;
 mod settings;
@@ -54,8 +55,10 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "a move of 1 GiB to two shards under TPC-B: its time beside a dump and restore, and the longest wait (QUARTET_MOVE_MIB)";
     "operator" = operator::run:
         "reads, memory and CPU time of the operator with 500 resources, and a recovery while members are silent (QUARTET_RESOURCES)";
+    "recovery" = recovery::run:
+        "crashes, planned changes, backups and restores of both databases with 2 GiB under updates, compared with pgBackRest and mariadb-backup (QUARTET_RECOVERY_MIB)";
     "router" = router::run:
-        "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients; 1, 2 and 8 distant shards";
+        "selects, logins, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients; 1, 2 and 8 distant shards; 1, 2 and 4 with limited CPU";
     "router-lookups" = router::lookups::run:
         "index lookups that need two shards, in 20,000 and 200,000 rows, compared with one server; the rows that move";
     "router-tpch" = router::tpch::run:

@@ -19,6 +19,7 @@ pub(crate) mod plain;
 mod platform;
 mod privileges;
 mod proxy;
+mod recovery;
 #[cfg(feature = "long")]
 mod repairs;
 mod rights;
