@@ -146,7 +146,9 @@ impl Kind for GaleraClusters {
             let standing = match report.state {
                 MemberState::Synced if report.writes => Standing::Primary,
                 MemberState::Synced | MemberState::Donor => Standing::Working,
-                MemberState::NonPrimary if report.server.is_none() => Standing::Failing("MariaDB does not respond"),
+                MemberState::NonPrimary if report.server.is_none() => {
+                    Standing::Failing("MariaDB does not respond")
+                }
                 MemberState::NonPrimary => Standing::Failing("not part of a Primary component"),
                 MemberState::Failed => Standing::Failing("MariaDB keeps failing"),
                 _ => Standing::Waiting,

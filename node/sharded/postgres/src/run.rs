@@ -213,7 +213,7 @@ pub async fn run_with_shared_memory(
     reporting.spawn(plain);
     reporting.spawn(addresses);
     reporting.spawn(archiver.run());
-    manager.run().await;
+    Box::pin(manager.run()).await;
     drop((reporter, reporting));
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;
     Ok(())

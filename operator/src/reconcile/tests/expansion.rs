@@ -57,7 +57,7 @@ impl Namespace {
     fn provide(&self) {
         for path in self.api.paths("/data-") {
             self.api.edit(&path, |claim| {
-                claim["status"]["capacity"] = claim["spec"]["resources"]["requests"].clone()
+                claim["status"]["capacity"] = claim["spec"]["resources"]["requests"].clone();
             });
         }
     }

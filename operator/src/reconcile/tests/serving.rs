@@ -75,8 +75,8 @@ impl Namespace {
     }
 
     /// Changes what the members answer on this path.
-    pub(super) fn answer(&self, path: &'static str, patch: &Value) {
-        json_patch::merge(self.answers.lock().unwrap().entry(path).or_default(), patch);
+    pub(super) fn answer(&self, path: &'static str, change: &Value) {
+        json_patch::merge(self.answers.lock().unwrap().entry(path).or_default(), change);
     }
 
     pub(super) fn is_ready(&self) -> bool {

@@ -52,7 +52,7 @@ impl<'a> PgBackRest<'a> {
     pub(super) async fn restore(&self, cluster: &str, time: Timestamp) {
         let repository = self.bucket.server.prefix().child(cluster).child(REPOSITORY);
         let stanza = repository.child("backup").folders().await.unwrap().into_iter().next().unwrap();
-        let mut command = self.command(&repository.path().to_string(), &stanza);
+        let mut command = self.command(repository.path(), &stanza);
         command.arg("--pg1-path").arg(self.folder.path().join("data"));
         command.args(["restore", "--type=time", "--target-action=promote"]);
         command.arg(time.strftime("--target=%F %T%.6f+00").to_string());

@@ -29,8 +29,8 @@ fn shards_end_at_one_stored_point_despite_late_messages_and_lost_volumes() {
     for seed in 0..200 {
         let mut draws = 0_u64..;
         let mut below = |bound: usize| {
-            let drawn = xxh3_64_with_seed(&draws.next().unwrap().to_le_bytes(), seed);
-            usize::try_from(drawn % bound as u64).unwrap()
+            let hash = xxh3_64_with_seed(&draws.next().unwrap().to_le_bytes(), seed);
+            usize::try_from(hash % bound as u64).unwrap()
         };
         let mut followers = vec![fresh(); SHARDS];
         let mut heard = vec![None; SHARDS];

@@ -120,7 +120,7 @@ async fn transfers_add_up_after_the_source_and_its_bucket_are_lost() {
 
     // Only shard 0 gets the WAL of the next point.
     bucket.rules().always = Some(("/archive/shard-1-".into(), Fault::Page(403)));
-    let last = has_problem(&standby, "403").await.until.unwrap();
+    let replayed_until = has_problem(&standby, "403").await.until.unwrap();
     let vanished = Timestamp::now();
     drop((source, server));
     bank.close().await;
@@ -136,11 +136,11 @@ async fn transfers_add_up_after_the_source_and_its_bucket_are_lost() {
     let update = "UPDATE accounts SET balance = balance";
     let writes = async || connect_as("app", "new", &standby.ports()).await?.batch_execute(update).await.ok();
     until("the standby is writable", writes).await;
-    let lost = vanished.duration_since(last).as_secs_f64();
+    let lost = vanished.duration_since(replayed_until).as_secs_f64();
     println!("{lost:.1} s of writes are lost; writable after {:.1?}", asked.elapsed());
 
     let point = counted(&standby);
-    assert_eq!((point.began, point.shards[1].timeline), (last, 2));
+    assert_eq!((point.began, point.shards[1].timeline), (replayed_until, 2));
     assert!(
         connect(&[standby.ports()[0], standby.shards[0][0].port]).await.is_none(),
         "the old password works"

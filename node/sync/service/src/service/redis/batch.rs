@@ -232,7 +232,7 @@ impl<'a> Batch<'a> {
                         }
                     }
                     Ok(Attempt::TooLarge(bytes)) => {
-                        open.push_back(OpenKey { at, reply_bytes_max: with_margin(bytes) })
+                        open.push_back(OpenKey { at, reply_bytes_max: with_margin(bytes) });
                     }
                     Err(error) => {
                         let stops_later_keys = self.is_transaction || is_interruption(&error);

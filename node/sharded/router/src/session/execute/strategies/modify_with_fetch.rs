@@ -122,11 +122,11 @@ async fn attempt_change(
     }
 
     let mark = fetcher.requester.client.mark();
-    let fetched = fetcher.fetch(fetching).await?;
-    let tag = if fetched.target_hash.is_some() {
-        change_versions(fetcher, fetching, &fetched).await?
+    let sources = fetcher.fetch(fetching).await?;
+    let tag = if sources.target_hash.is_some() {
+        change_versions(fetcher, fetching, &sources).await?
     } else {
-        change_and_compare(fetcher, fetching, &fetched, shards).await?
+        change_and_compare(fetcher, fetching, &sources, shards).await?
     };
 
     if tag.is_none() {
@@ -158,17 +158,17 @@ async fn change_and_compare(
 async fn change_versions(
     fetcher: &mut Fetcher<'_, '_>,
     fetching: &mut Fetching<'_>,
-    fetched: &Fetched,
+    sources: &Fetched,
 ) -> Result<Option<String>> {
     let Some(target) = fetching.plan.target() else { return Ok(None) };
-    let Filled { sql, types, .. } = &fetched.filled;
+    let Filled { sql, types, .. } = &sources.filled;
     // The plan of EXPLAIN ANALYZE counts only rows that are returned.
     let confined = target.confine(sql, types.len() + 1, fetcher.output.is_analysis());
 
     let (sql, versions) =
         match (confined, read_versions(fetcher.requester, fetcher.output, fetching, target).await) {
             (_, Err(error)) if !may_be_avoidable(&error) => return Err(error),
-            (Ok(sql), Ok((versions, hash))) if Some(hash) == fetched.target_hash => (sql, versions),
+            (Ok(sql), Ok((versions, hash))) if Some(hash) == sources.target_hash => (sql, versions),
             (Ok(_), Ok(_)) => return Ok(None),
             // For example, the user may not read system columns.
             _ => {
@@ -177,7 +177,7 @@ async fn change_versions(
             }
         };
 
-    let confined = Filled { sql, ..fetched.filled.clone() };
+    let confined = Filled { sql, ..sources.filled.clone() };
     let part = |own: &Versions| Part {
         shard: own.connection.shard,
         filled: own.add_to(confined.clone()),
