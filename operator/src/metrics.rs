@@ -173,6 +173,10 @@ mod tests {
         metrics.count_reconciliation("toy", "Done", Duration::ZERO);
         metrics.count_action("toy", "apply");
         metrics.set_backed_up("toy", "shop", "demo", Some((true, 0)));
+        let now = Timestamp::UNIX_EPOCH;
+        let standby =
+            serde_json::json!({"restore": {"startedAt": now, "standby": true, "replayedUntil": now}});
+        metrics.set_status(["toy", "shop", "demo"], &standby, None, now);
         metrics.set_conditions("toy", "shop", "demo", &serde_json::json!([{}]));
 
         assert_eq!(

@@ -30,6 +30,10 @@ fn common() -> Cases {
             (json!({"service": {"type": "ExternalName"}}), "one of ClusterIP, NodePort, LoadBalancer"),
             (json!({"deletionPolicy": "Sometimes"}), "one of Retain, Delete"),
             (json!({"imagePullPolicy": "Sometimes"}), "one of Always, IfNotPresent, Never"),
+            (
+                json!({"storage": {"size": "2Gi", "maxSize": "1Gi"}}),
+                "storage.maxSize must be at least storage.size",
+            ),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
             (json!({"storage": {"size": "big"}}), "must be a size like"),
             (backup("keepFor", "a month"), "must be a duration in s, m, h and d"),
@@ -95,6 +99,44 @@ fn bootstrap_from() -> Cases {
     }
 }
 
+pub(super) fn standby() -> Value {
+    json!({"paused": true, "restore": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}, "follow": true}})
+}
+
+fn differential() -> Value {
+    json!({"backup": {"s3": {"bucket": "backups"}, "fullEvery": "7 d"}})
+}
+
+/// The fields of backups that only a ShardedDatabase has.
+fn sharded_backups() -> Cases {
+    let mut with_time = standby();
+    with_time["restore"]["time"] = json!("2026-01-01T00:00:00Z");
+    let stays = "restore.follow cannot be removed from a standby";
+    Cases {
+        refused: vec![(with_time, "restore.follow cannot be used with restore.time")],
+        accepted: vec![standby(), differential()],
+        refused_changes: vec![(
+            standby(),
+            "restore.follow can become true only when the resource is created",
+        )],
+        refused_standby_changes: vec![
+            (json!({"restore": null}), stays),
+            (json!({"restore": {"follow": null}}), stays),
+        ],
+        ..Cases::default()
+    }
+}
+
+fn no_sharded_backups() -> Cases {
+    Cases {
+        refused: vec![
+            (standby(), "restore.follow is supported only by a ShardedDatabase"),
+            (differential(), "backup.fullEvery is supported only by a ShardedDatabase"),
+        ],
+        ..Cases::default()
+    }
+}
+
 pub(super) fn refused_names() -> Vec<(String, &'static str)> {
     let label = "metadata.name must be a DNS label";
     vec![
@@ -130,7 +172,9 @@ pub(super) fn sync_cluster() -> Cases {
     ] {
         refused.extend(values.map(|value| (json!({field: {inner: value}}), why)));
     }
-    common().with(replicas()).with(bootstrap_from()).with(Cases {
+    refused
+        .push((json!({"storage": {"maxSize": "1Ti"}}), "storage.maxSize is not supported by a SyncCluster"));
+    common().with(no_sharded_backups()).with(replicas()).with(bootstrap_from()).with(Cases {
         refused,
         accepted: vec![
             json!({"partitions": 1}),
@@ -150,7 +194,7 @@ pub(super) fn storage_cluster() -> Cases {
     let key = |key| json!({"s3": {"keys": [key]}});
     let mysql = |mysql| json!({"metadata": {"mysql": mysql}});
     let galera = |name, database| mysql(json!({"galeraClusterRef": {"name": name}, "database": database}));
-    common().with(bootstrap_from()).with(Cases {
+    common().with(no_sharded_backups()).with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"replicas": 0}), "replicas must be between 1 and 32"),
             (json!({"replicas": 33}), "replicas must be between 1 and 32"),
@@ -214,7 +258,7 @@ fn database() -> Cases {
 
 pub(super) fn galera_cluster() -> Cases {
     let user = |database: &str| json!({"databases": [{"name": "beauty"}], "users": [{"name": "app", "database": database}]});
-    database().with(replicas()).with(bootstrap_from()).with(Cases {
+    database().with(no_sharded_backups()).with(replicas()).with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"version": "10.6"}), "version must be 10.11, 11.4 or 11.8"),
             (json!({"version": "11.4"}), "11.4 needs an image"),
@@ -265,7 +309,7 @@ pub(super) fn sharded_database() -> Cases {
         json!({"sharding": [table]})
     };
     let user = |name: &str, database: &str| json!({"databases": [{"name": "app"}], "users": [{"name": name, "database": database}]});
-    database().with(Cases {
+    database().with(sharded_backups()).with(Cases {
         refused: vec![
             (json!({"version": "16"}), "version must be \"15\""),
             (json!({"failover": {"leaseDuration": "1s"}}), "failover.leaseDuration must be between"),
@@ -305,5 +349,6 @@ pub(super) fn sharded_database() -> Cases {
             (by(&json!({"range": [{"shard": 0}]})), "sharding: the rule of a table is immutable"),
         ],
         accepted_changes: vec![json!({"replicasPerShard": 2})],
+..Cases::default()
     })
 }

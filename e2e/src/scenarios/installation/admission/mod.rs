@@ -31,6 +31,7 @@ const CRDS: [(&str, &str); 4] = [
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const SOON: Duration = Duration::from_mins(2);
 const PLAIN: &str = "plain";
+const STANDBY: &str = "standby";
 
 /// Installs the CRDs with kubectl as in the README, over those that Helm has installed.
 pub(super) async fn kubectl_applies(stage: Stage) -> Result<()> {
@@ -88,6 +89,8 @@ struct Cases {
     changed: Value,
     refused_changes: Vec<(Value, &'static str)>,
     accepted_changes: Vec<Value>,
+    /// These are tried on [`cases::standby`].
+    refused_standby_changes: Vec<(Value, &'static str)>,
 }
 
 impl Cases {
@@ -97,6 +100,7 @@ impl Cases {
         self.changed = own.changed;
         self.refused_changes.extend(own.refused_changes);
         self.accepted_changes.extend(own.accepted_changes);
+        self.refused_standby_changes.extend(own.refused_standby_changes);
         self
     }
 }
@@ -140,6 +144,10 @@ async fn check<K: Kind>(stage: &Stage, cases: Cases) -> Result<()> {
     for change in &cases.accepted_changes {
         let patched = patch::<K>(stage, PLAIN, change).await;
         patched.with_context(|| format!("the change of a {} to {change} is not accepted", K::title()))?;
+    }
+    for (change, why) in &cases.refused_standby_changes {
+        Subject::<K>::apply(stage, STANDBY, cases::standby()).await?;
+        is_refused(&change.to_string(), why, patch::<K>(stage, STANDBY, change).await)?;
     }
     let untested: Vec<_> =
         rules_of::<K>(stage).await?.into_iter().filter(|message| !refusals.contains(message)).collect();
@@ -208,7 +216,12 @@ mod tests {
             let mut rules = BTreeSet::new();
             collect(&serde_norway::from_str(&std::fs::read_to_string(path).unwrap()).unwrap(), &mut rules);
             assert!(!rules.is_empty(), "{file} has no rules");
-            let of_specs = cases.refused.iter().chain(&cases.refused_changes).map(|(_, why)| *why);
+            let of_specs = cases
+                .refused
+                .iter()
+                .chain(&cases.refused_changes)
+                .chain(&cases.refused_standby_changes)
+                .map(|(_, why)| *why);
             for why in of_specs.chain(cases::refused_names().into_iter().map(|(_, why)| why)) {
                 rules.retain(|message| !message.contains(why));
             }
