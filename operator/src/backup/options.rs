@@ -137,7 +137,7 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
     if spec.full_every.is_some() && full_every(spec).is_none() {
         refuse(
             "spec.backup.fullEvery",
-            "must be a duration like 7d or 168h. Remove it to make every backup full",
+            "must be a duration above zero, like 7d or 168h. Remove it to make every backup full",
         );
     }
     if let Some(key) = style(&spec.s3).kms_key_id {

@@ -25,7 +25,7 @@ impl View<'_> {
 }
 
 pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
-    if let Some(fault) = standby::missing_field(view) {
+    if let Some(fault) = standby::missing_field(view).or_else(|| standby::other_source(view)) {
         return vec![fault];
     }
 

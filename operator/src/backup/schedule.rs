@@ -114,7 +114,11 @@ pub(super) fn next(
 }
 
 fn name_running(status: &BackupStatus, mut condition: Observation) -> Observation {
-    if let Some(running) = status.last_backup_attempt.as_ref().filter(|attempt| attempt.ended_at.is_none()) {
+    let running = status.last_backup_attempt.as_ref().filter(|attempt| attempt.ended_at.is_none());
+    // The bucket can list it before its member has reported the end.
+    if let Some(running) =
+        running.filter(|running| status.backups.iter().all(|listed| listed.name != running.name))
+    {
         condition.message = format!("The backup {}{IS_RUNNING}{}", running.name, condition.message);
     }
     condition

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use quartet_client::{
     admin::{AdminError, MemberClient},
     backup::{
-        TRYING_AGAIN,
+        LATEST, TRYING_AGAIN, parse_name,
         standby::{Standby, StandbyReport},
     },
 };
@@ -72,6 +72,19 @@ pub(super) fn missing_field(view: &View<'_>) -> Option<Fault> {
                        spec.restore: follow: true continues to follow, and follow: false promotes it";
         fault("spec.restore.follow", Reason::SpecInvalid, message)
     })
+}
+
+/// A standby keeps its source. If the spec could name another, the user would take that one for protected.
+pub(super) fn other_source(view: &View<'_>) -> Option<Fault> {
+    let folder = |name: &str| parse_name(name).map_or(name, |(folder, _)| folder).to_owned();
+    let source = folder(view.status.standby()?.backup.as_deref()?);
+    let wanted = folder(&view.spec.restore.as_ref()?.backup.trim().to_ascii_lowercase());
+    if view.promotes() || ["", LATEST, &source].contains(&wanted.as_str()) {
+        return None;
+    }
+    let message =
+        format!("must be {source}, which this standby follows; for another source, create a second standby");
+    Some(fault("spec.restore.backup", Reason::SpecInvalid, message))
 }
 
 /// The members' file. It has only what is already recorded.

@@ -279,3 +279,16 @@ async fn created_again_on_its_volumes_a_standby_follows_or_stays_promoted() {
     site.assert("Ready", "AllMembersReady");
     assert_eq!(site.file(), None);
 }
+
+#[tokio::test]
+async fn another_source_is_refused() {
+    let site = Site::following().await;
+    site.edit(json!({"restore": {"backup": "other"}})).await;
+    site.assert("Accepted", "SpecInvalid");
+    assert!(site.0.condition("Accepted").contains("must be first"));
+
+    for same in ["First ", "first-20270131-030000", "latest"] {
+        site.edit(json!({"restore": {"backup": same}})).await;
+        site.assert("Ready", "Following");
+    }
+}

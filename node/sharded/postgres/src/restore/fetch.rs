@@ -33,8 +33,10 @@ struct Downloads {
 }
 
 impl Restorer {
-    /// A new goal ends the requests for the old one, so a promotion does not wait for the bucket.
+    /// A new goal ends the requests for the old one, so a promotion does not wait for the bucket. So do new settings,
+    /// which may name another place.
     pub(super) async fn keep_fetching(&self) -> Infallible {
+        let mut backups = self.backups().clone();
         loop {
             let goal = self.state.goal().ok();
             let fetching = async {
@@ -44,6 +46,7 @@ impl Restorer {
             tokio::select! {
                 never = fetching => return never,
                 () = self.state.until_goal_differs(goal.as_ref()) => {}
+                () = backups.changed() => {}
             }
         }
     }

@@ -206,7 +206,8 @@ impl Client {
             return refused(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why);
         }
         if router.restoring.load(Ordering::Relaxed) {
-            return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being restored from a backup");
+            let why = "the database is being restored from a backup, or is a standby that is not promoted";
+            return refused(SqlState::CANNOT_CONNECT_NOW, why);
         }
         if router.awaits_import.load(Ordering::Relaxed) {
             return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being prepared for an import");
