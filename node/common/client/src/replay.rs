@@ -17,9 +17,9 @@ const RECORD_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaySample {
     pub at: Timestamp,
-    /// By the primary.
+    /// What the primary has written.
     pub written: u64,
-    /// By the slowest replica. The topology chooses the successor only when the primary has stopped.
+    /// What the slowest replica has replayed. The topology chooses the successor only when the primary has stopped.
     pub replayed: u64,
 }
 
