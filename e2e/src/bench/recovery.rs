@@ -12,9 +12,9 @@ use crate::paths::Paths;
 use crate::progress::Progress;
 
 const SIZE: &str = "QUARTET_RECOVERY_MIB";
-/// Each system, and the module of its test.
+/// Each system, and the prefix of its test.
 const SYSTEMS: [(&str, &str); 2] =
-    [("shardeddatabase", "shard::recovery::"), ("galeracluster", "galera::recovery::")];
+    [("shardeddatabase", "shard::recovery::a_busy_shard"), ("galeracluster", "galera::recovery::")];
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let selected = settings::selected(settings::SYSTEMS, &SYSTEMS.map(|(system, _)| system))?;
@@ -32,14 +32,14 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
             and 20 MB/s for each connection; megabytes are those sent over the network",
         "mebibytes": mebibytes,
     });
-    for (system, module) in SYSTEMS.into_iter().filter(|(system, _)| selected.contains(system)) {
+    for (system, test) in SYSTEMS.into_iter().filter(|(system, _)| selected.contains(system)) {
         let log = paths.logs().join(format!("bench-recovery-{system}.log"));
         let measure = async {
             std::fs::remove_file(&log).ok();
             rust::cargo(paths)
                 .args(["test", "--workspace", "--test=servers", "--config"])
                 .arg(format!("target.'cfg(unix)'.runner={runner}"))
-                .args([module, "--", "--nocapture"])
+                .args([test, "--", "--nocapture"])
                 .env(SIZE, mebibytes.to_string())
                 .env("TMPDIR", "/var/tmp")
                 .with_progress(&log)

@@ -68,7 +68,12 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) async fn start(mut application: impl Application) -> Self {
+    pub(crate) async fn start(application: impl Application) -> Self {
+        Self::with_rows(application, UPDATED_ROWS).await
+    }
+
+    /// Each of 25 writes a second updates so many rows of 1 kB.
+    pub(crate) async fn with_rows(mut application: impl Application, updated_rows: u16) -> Self {
         let mut load = Self { acknowledged: Arc::default(), task: JoinSet::new() };
         let acknowledged = Arc::clone(&load.acknowledged);
         load.task.spawn(async move {
@@ -77,7 +82,7 @@ impl Load {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             for id in 0.. {
                 ticks.tick().await;
-                let rows = Rows::new(random.i32(0..row_count()), UPDATED_ROWS, &mut random);
+                let rows = Rows::new(random.i32(0..row_count()), updated_rows, &mut random);
                 let sent = Timestamp::now();
                 if application.write(id, rows).await.is_some() {
                     acknowledged.lock().unwrap().push(Acknowledged { id, sent, at: Instant::now() });

@@ -7,7 +7,7 @@ use std::time::Instant;
 use jiff::Timestamp;
 use quartet_backup::Restore;
 use quartet_client::backup::LATEST;
-use quartet_test_support::{Link, Signal, loopback, until};
+use quartet_test_support::{Link, Signal, loopback, sized, until};
 use tokio_postgres::Client;
 
 use super::backups::{KIND, archive, begin, version, waiting};
@@ -74,6 +74,38 @@ async fn a_busy_shard_recovers_without_a_full_copy_and_is_restored_to_a_time() {
     bucket.measure_download(peer.replay(&version)).await.print("replay", pgbackrest::NAME);
 }
 
+/// `QUARTET_RECOVERY_CRASHES` sets the number of rounds.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_crashed_primary_is_rewound_under_heavy_updates() {
+    /// 8 MB/s, if the machine keeps up.
+    const UPDATED_ROWS: u16 = 320;
+
+    let rounds: usize =
+        std::env::var("QUARTET_RECOVERY_CRASHES").map_or(sized(2, 4), |text| text.parse().unwrap());
+    let mut cluster = Cluster::start(Layout { init_sql: TABLES, ..Layout::default() }).await;
+    fill(&cluster).await;
+    let mut load = Load::with_rows(Routers { ports: cluster.ports(), session: None }, UPDATED_ROWS).await;
+
+    for round in 1..=rounds {
+        let (began, before) = (Instant::now(), load.count());
+        change_primary(&mut cluster, Change::Crash).await;
+        load.goes_on().await;
+        let megabytes = (load.count() - before) * usize::from(UPDATED_ROWS) / 1000;
+        println!("round {round}: rewound; {megabytes} MB of updates in {:.1?}", began.elapsed());
+    }
+
+    load.stop().await;
+    for ordinal in 0..2 {
+        load.check(&cluster.rows(0, ordinal).await, load.count(), Timestamp::MAX);
+    }
+    let checksum = async |ordinal: usize| {
+        let session = cluster.shards[0][ordinal].superuser().await?;
+        let row = session.query_one("SELECT sum(hashtext(id || md5(content))) FROM bulk", &[]).await.ok()?;
+        Some(row.get::<_, i64>(0))
+    };
+    until("both have the same rows", async || (checksum(0).await? == checksum(1).await?).then_some(())).await;
+}
+
 /// The link is in front of both instances.
 async fn filled() -> (Cluster, Link) {
     let mut cluster = Cluster::new(&Layout { routers: 3, init_sql: TABLES, ..Layout::default() });
@@ -84,7 +116,11 @@ async fn filled() -> (Cluster, Link) {
         instance.advertised = link.to(loopback(instance.port)).await.port();
     }
     cluster.start_all().await;
+    fill(&cluster).await;
+    (cluster, link)
+}
 
+async fn fill(cluster: &Cluster) {
     let session = cluster.session().await;
     for rows in Rows::all() {
         session.execute(INSERT, &[&rows.first, &rows.last, &rows.content]).await.unwrap();
@@ -92,7 +128,6 @@ async fn filled() -> (Cluster, Link) {
     let primary = cluster.shards[0][cluster.primary(0).await].superuser().await.unwrap();
     primary.batch_execute("VACUUM bulk").await.unwrap();
     primary.batch_execute("CHECKPOINT").await.unwrap();
-    (cluster, link)
 }
 
 /// Enough for a checkpoint to take time.
