@@ -113,6 +113,8 @@ async fn an_import_names_obstacles_survives_kills_and_finds_differences() {
         cluster.reaches(0, quartet_client::galera::MemberState::Synced).await;
     };
     it.on_source("INSERT INTO keyless SELECT seq FROM seq_1_to_50000").await;
+    // The first kill can interrupt the DDL of the import.
+    it.cluster.allowed_copies[0] = 1;
     for phase in [Phase::Copying, Phase::Following] {
         it.reaches(phase, "", true).await;
         restart(&mut it.cluster).await;
