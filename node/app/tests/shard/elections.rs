@@ -144,8 +144,6 @@ async fn a_replica_that_received_more_than_the_new_primary_rejoins_after_a_resta
     cluster.shards[0][ahead].start();
     let history = cluster.shards[0][ahead].data().join("pgdata/pg_wal/00000002.history");
     until("it learns of the new timeline", async || history.exists().then_some(())).await;
-    // `pg_rewind` refuses a replica that was killed, and this one cannot start again to stop cleanly.
-    cluster.shards[0][ahead].expected_copies = &["pg_rewind failed"];
     cluster.shards[0][ahead].start();
     cluster.shards[0][old].start();
     cluster.streaming().await;

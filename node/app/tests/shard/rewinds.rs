@@ -1,10 +1,18 @@
-//! A busy primary that crashes is rewound, not copied.
+//! An instance that has diverged from the primary is rewound, not copied.
 
-use quartet_test_support::{Signal, sized, until, until_true};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::time::Duration;
+
+use quartet_client::database::Mode;
+use quartet_test_support::{Link, Signal, Speed, loopback, sized, until, until_true};
+use tokio_postgres::Row;
 
 use super::cluster::{Cluster, Layout};
+use super::elections::insert;
 use super::space::Small;
 use super::users::edit;
+use crate::transfers::SLOW;
 
 /// Returns the new primary.
 async fn fail_over(cluster: &mut Cluster, old: usize) -> usize {
@@ -29,6 +37,8 @@ async fn a_primary_is_rewound_while_its_successor_writes_new_segments() {
         session.batch_execute("SET synchronous_commit = local").await.unwrap();
 
         let instance = &mut cluster.shards[0][old];
+        // As Kubernetes may leave it after a mount.
+        fs::set_permissions(instance.data().join("pgdata"), Permissions::from_mode(0o2770)).unwrap();
         let before = instance.process.output().len();
         instance.start();
         until_true("the rewind has ended", async || {
@@ -98,4 +108,94 @@ async fn a_parameter_with_which_no_server_starts_costs_no_copy() {
     set_huge_pages(&cluster, "off");
     cluster.shards[0][old].start();
     assert_rewound(&cluster, old).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_waits_for_a_rewind() {
+    let mut cluster = Cluster::new(&Layout::default());
+    let mut link = Link::default();
+    for instance in &mut cluster.shards[0] {
+        instance.advertised = link.to(loopback(instance.port)).await.port();
+    }
+    cluster.start_all().await;
+    let old = cluster.primary(0).await;
+    fail_over(&mut cluster, old).await;
+
+    let instance = &mut cluster.shards[0][old];
+    link.set(SLOW);
+    instance.start();
+    link.carries_a_transfer().await;
+    instance.process.signal(Signal::TERM);
+    until("it waits", async || instance.process.output().find("waiting for the rewind")).await;
+    link.set(Speed::Full);
+    instance.has_ended().await;
+
+    instance.start();
+    assert_rewound(&cluster, old).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_delayed_replica_that_is_ahead_is_rewound() {
+    let (cluster, ahead, _) = killed_replica_ahead().await;
+    rejoin(cluster, ahead, "recovered the data of a killed replica").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_replica_whose_wal_ends_too_early_is_copied() {
+    let (mut cluster, ahead, checkpoint_end) = killed_replica_ahead().await;
+    let replica = &mut cluster.shards[0][ahead];
+    let segment = replica.data().join("pgdata/pg_wal").join(checkpoint_end.get::<_, &str>("file_name"));
+    let offset = u64::try_from(checkpoint_end.get::<_, i32>("file_offset")).unwrap();
+    File::options().write(true).open(segment).unwrap().write_all_at(&[0; 100], offset).unwrap();
+    replica.expected_copies = &["the recovery before pg_rewind failed"];
+    rejoin(cluster, ahead, "the recovery before pg_rewind failed").await;
+}
+
+/// The new primary has the rows 0 and 1. The replica has more: some in its tables, and some only in its WAL.
+/// Also returns where its last checkpoint ends in the WAL.
+async fn killed_replica_ahead() -> (Cluster, usize, Row) {
+    let apply_delay = Duration::from_secs(1);
+    let mut cluster =
+        Cluster::start(Layout { shards: vec![3], mode: Mode::Async, apply_delay, ..Layout::default() }).await;
+    let old = cluster.primary(0).await;
+    let [ahead, behind] = [1, 2].map(|step| (old + step) % 3);
+    let primary = cluster.shards[0][old].superuser().await.unwrap();
+    insert(&primary, 0..2).await;
+    cluster.rows(0, behind).await;
+    cluster.shards[0][behind].kill();
+
+    primary.batch_execute("DELETE FROM data WHERE id = 0").await.unwrap();
+    primary.batch_execute("CHECKPOINT").await.unwrap();
+    let position = "SELECT * FROM pg_walfile_name_offset(pg_current_wal_lsn())";
+    let checkpoint_end = primary.query_one(position, &[]).await.unwrap();
+    insert(&primary, 10..20).await;
+    cluster.rows(0, ahead).await;
+    let replica = cluster.shards[0][ahead].superuser().await.unwrap();
+    replica.batch_execute("CHECKPOINT").await.unwrap();
+    assert!(cluster.shards[0][ahead].signal_server(Signal::STOP, "startup"));
+    insert(&primary, 20..30).await;
+    let is_sent = "SELECT FROM pg_stat_replication WHERE flush_lsn = pg_current_wal_flush_lsn()";
+    until("the replica has all WAL", async || primary.query_one(is_sent, &[]).await.ok()).await;
+    cluster.shards[0][ahead].kill();
+
+    cluster.shards[0][old].kill();
+    cluster.shards[0][behind].start();
+    cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize == behind)).await;
+    cluster.shards[0][old].start();
+    let replica = &mut cluster.shards[0][ahead];
+    replica.start();
+    let history = replica.data().join("pgdata/pg_wal/00000002.history");
+    until_true("it learns of the new timeline", async || history.exists()).await;
+    replica.kill();
+    (cluster, ahead, checkpoint_end)
+}
+
+async fn rejoin(mut cluster: Cluster, replica: usize, expected_line: &str) {
+    cluster.shards[0][replica].start();
+    insert(&cluster.session().await, 2..3).await;
+    cluster.streaming().await;
+    assert_eq!(cluster.rows(0, replica).await, [0, 1, 2].into());
+
+    let log = cluster.shards[0][replica].process.output();
+    assert!(log.contains(expected_line), "{log}");
 }

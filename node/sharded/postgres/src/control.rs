@@ -11,6 +11,8 @@ use crate::tools::Programs;
 pub(crate) struct Control {
     /// It was a primary, and was shut down cleanly.
     pub(crate) shut_down: bool,
+    /// It is a standby that runs, or was not shut down cleanly.
+    pub(crate) in_recovery: bool,
     /// Position of the last checkpoint.
     pub(crate) checkpoint: u64,
     /// Recovery starts here.
@@ -38,8 +40,10 @@ impl Control {
         let position = |name: &str| Some(field(name)?.parse::<Lsn>().ok()?.0);
         let limit = |name: &str| field(&format!("{name} setting:"))?.parse().ok();
         let timeline: u32 = field("Latest checkpoint's TimeLineID:")?.parse().ok()?;
+        let state = field("Database cluster state:")?;
         Some(Self {
-            shut_down: field("Database cluster state:")? == "shut down",
+            shut_down: state == "shut down",
+            in_recovery: state == "in archive recovery",
             checkpoint: position("Latest checkpoint location:")?,
             redo: position("Latest checkpoint's REDO location:")?,
             timeline,
@@ -71,6 +75,7 @@ mod tests {
         };
         let control = Control {
             shut_down: true,
+            in_recovery: false,
             checkpoint: (1 << 32) + 0x20,
             redo: 0x10,
             timeline: 2,
@@ -81,6 +86,7 @@ mod tests {
         assert_eq!(parse("shut down"), Some(control));
         assert_eq!(parse("in production"), Some(Control { shut_down: false, ..control }));
         assert_eq!(parse("shut down in recovery"), Some(Control { shut_down: false, ..control }));
+        assert!(parse("in archive recovery").unwrap().in_recovery);
         assert_eq!(Control::parse(""), None);
     }
 }

@@ -6,6 +6,7 @@ mod jobs;
 mod parameters;
 mod progress;
 mod restore;
+mod rewind;
 mod room;
 mod state;
 mod steps;
@@ -191,9 +192,17 @@ impl Manager {
     /// Runs until the first stop signal.
     pub(crate) async fn run(mut self) {
         let mut stops = self.parts.stops.clone();
+        let end_of_rewind = self.end_of_rewind();
+        let may_stop = async {
+            let _ = stops.wait_for(|stops| *stops > 0).await;
+            tokio::select! {
+                () = end_of_rewind => {}
+                _ = stops.wait_for(|stops| *stops > 1) => {}
+            }
+        };
         tokio::select! {
             never = self.run_steps() => match never {},
-            _ = stops.wait_for(|stops| *stops > 0) => {}
+            () = may_stop => {}
         }
         self.prepare_stop().await;
         self.shut_down().await;

@@ -254,24 +254,25 @@ fn read_proc(process: Pid, file: &str) -> String {
 }
 
 /// Zombies have no working directory, so they are not included.
-fn processes_in(folder: &Path) -> io::Result<Vec<Pid>> {
+pub(crate) fn processes_in(folder: &Path) -> io::Result<Vec<Pid>> {
     let processes: Vec<_> = match fs::read_dir("/proc") {
         // Only Linux has it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?.collect::<io::Result<_>>()?,
     };
     let works_there = |process: &PathBuf| {
-        fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder) || is_server_of(process, folder)
+        fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder) || is_program_for(process, folder)
     };
     let numbers = processes.iter().map(fs::DirEntry::path).filter(works_there);
     Ok(numbers.filter_map(|path| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)).collect())
 }
 
-/// While it starts, PostgreSQL leaves its working directory to find its programs.
-fn is_server_of(process: &Path, data: &Path) -> bool {
+/// While it starts, PostgreSQL leaves its working directory to find its programs. `pg_rewind` never enters it.
+fn is_program_for(process: &Path, data: &Path) -> bool {
     let line = fs::read(process.join("cmdline")).unwrap_or_default();
     let words: Vec<_> = line.split(|byte| *byte == 0).take(3).collect();
-    matches!(words[..], [program, b"-D", folder] if program.ends_with(b"postgres") && folder == data.as_os_str().as_bytes())
+    let writes = |program: &[u8]| program.ends_with(b"postgres") || program.ends_with(b"pg_rewind");
+    matches!(words[..], [program, b"-D", folder] if writes(program) && folder == data.as_os_str().as_bytes())
 }
 
 #[cfg(test)]

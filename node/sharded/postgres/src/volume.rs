@@ -62,7 +62,7 @@ pub(crate) struct Volume {
 
 const STATE_FILE: &str = "manager/memory.json";
 /// Exists while `pg_rewind` changes the data. Partly rewound data is useless.
-const REWINDING: &str = "manager/rewinding";
+pub(crate) const REWINDING: &str = "manager/rewinding";
 /// New data that is not complete yet.
 const NEW: &str = "new";
 /// The data of a restore. Unlike [`NEW`], it is kept across restarts.
@@ -73,6 +73,7 @@ pub(crate) const SPOOL: &str = "restore-wal";
 const READY: &str = "ready";
 const OLD: &str = "old";
 const STANDBY: &str = "standby.signal";
+const RECOVERY: &str = "recovery.signal";
 
 impl Volume {
     pub(crate) async fn open(
@@ -226,6 +227,22 @@ impl Volume {
     pub(crate) fn end_rewind(&self) -> Result<(), VolumeError> {
         let path = self.root.join(REWINDING);
         writing(&path, || remove(&path))
+    }
+
+    /// Keeps a standby from waiting for more WAL. This counts as a rewind, or the data would look like a primary's.
+    pub(crate) fn begin_local_recovery(&self) -> Result<(), VolumeError> {
+        self.begin_rewind()?;
+        let data = self.pgdata();
+        writing(&data, || fs::rename(data.join(STANDBY), data.join(RECOVERY)))
+    }
+
+    pub(crate) fn end_local_recovery(&self) -> Result<(), VolumeError> {
+        let data = self.pgdata();
+        writing(&data, || {
+            fs::rename(data.join(RECOVERY), data.join(STANDBY))?;
+            File::open(&data)?.sync_all()
+        })?;
+        self.end_rewind()
     }
 
     /// Marks the data in this directory as that of a standby.

@@ -1,4 +1,4 @@
-//! The steps that create or replace data: initialization, rewind, copy of the primary.
+//! The steps that create or replace data: initialization, and a copy of the primary where no rewind is possible.
 
 use std::time::Instant;
 
@@ -9,19 +9,17 @@ use quartet_topology::message::{Duty, Upstream};
 
 use super::progress::measured;
 use super::{FAILED_RECOVERIES_MAX, Manager, StepError, upstream};
-use crate::config::Config;
 use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
-use crate::space::{Pressure, Space};
+use crate::space::Space;
 use crate::sql::connect_to;
 use crate::tools::ToolError;
 use crate::tunnel::Tunnel;
-use crate::{config, reserve, wal};
+use crate::{config, reserve};
 
 /// Space for the WAL that is written during a copy, in addition to the databases.
 const SPARE_BYTES: u64 = 256 << 20;
-const REWIND_CONFIG: &str = "rewind.conf";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repair {
@@ -99,6 +97,9 @@ impl Manager {
             if !self.withdraw().await {
                 return Ok(());
             }
+            if step == Step::Rewind {
+                self.recover_killed_standby(primary.timeline).await?;
+            }
             let repair = match self.control().await.filter(|_| step == Step::Rewind) {
                 Some(control) => repair(self.parts.volume.data(), control, primary.timeline),
                 None => Repair::Copy,
@@ -151,76 +152,6 @@ impl Manager {
         self.parts.status.wait_for(is_known).await.is_ok_and(|status| upstream(&status.assignment).is_some())
     }
 
-    /// Discards writes that the primary does not have.
-    async fn rewind(&mut self, tunnel: &Tunnel) -> Result<(), StepError> {
-        let data = self.parts.volume.pgdata();
-        // The process ID in this file may belong to another process by now.
-        let _ = std::fs::remove_file(data.join("postmaster.pid"));
-
-        // `pg_rewind` first recovers from a crash. The checkpoint after that would remove WAL that the rewind reads.
-        // Only a volume that is nearly full needs the space more.
-        let has_room = self.parts.volume.space().pressure() < Pressure::Critical;
-        let keep_wal = if has_room { "wal_keep_size = '1000TB'" } else { "" };
-        self.write(REWIND_CONFIG, &format!("include '{}'\n{keep_wal}\n", config::FILE))?;
-
-        let run_dir = &self.parts.options.run_dir;
-        let arguments = [
-            "-D",
-            &data.display().to_string(),
-            "--source-server",
-            &self.source(&tunnel.address()),
-            "--config-file",
-            &run_dir.join(REWIND_CONFIG).display().to_string(),
-            "--no-sync",
-        ];
-        let was_primary = self.parts.volume.data() == Data::Primary;
-        let crashed = self.control().await.filter(|control| was_primary && !control.shut_down);
-        self.parts.volume.begin_rewind()?;
-        self.parts.volume.save(|saved| saved.joined = false)?;
-        // After a failure the rewind stays unfinished, so the next step is a copy.
-        let run = || self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments);
-        let mut rewound = run().await;
-        // If the recovery has failed, nothing is rewound yet. A parameter of the user may be the cause.
-        if let (Err(error), Some(control)) = (&rewound, crashed)
-            && self.control().await == crashed
-        {
-            tracing::warn!(%error, "the recovery before the rewind failed, trying it with default parameters");
-            self.write(REWIND_CONFIG, &format!("{}{keep_wal}\n", self.default_config(control)))?;
-            rewound = run().await;
-        }
-        let output = rewound
-            .inspect_err(|_| self.journal().record_full_copy("pg_rewind failed; the pod's log says why"))?;
-        if self.control().await.is_some_and(|control| wal::is_missing(&data, control.consistent_at)) {
-            self.journal().record_full_copy("the primary has removed WAL that a rewind needs");
-            return Err(StepError::WalRemoved);
-        }
-        self.parts.volume.flush().await?;
-        self.parts.volume.make_standby(&data)?;
-        self.parts.volume.end_rewind()?;
-        tracing::info!(address = tunnel.primary, output = output.trim(), "rewound to the primary");
-        Ok(())
-    }
-
-    /// Of the user's parameters, this has only the limits with which the data was written.
-    fn default_config(&self, control: Control) -> String {
-        let limits = config::LIMITS.iter().zip(control.limits);
-        let config = Config {
-            name: "",
-            listen: self.parts.options.listen,
-            run_dir: &self.parts.options.run_dir,
-            volume_bytes: self.space.total,
-            pressure: self.space.pressure(),
-            parameters: &limits.map(|((name, _), value)| ((*name).to_owned(), value.to_string())).collect(),
-            own: self.id,
-            upstream: None,
-            upstream_is_full: false,
-            apply_delay_ms: 0,
-            standbys: &[],
-            tls: quartet_security::Mode::Off,
-        };
-        config.text()
-    }
-
     /// `size`: that of the primary's databases, in bytes.
     async fn clone_from(&mut self, tunnel: &Tunnel, size: u64) -> Result<(), StepError> {
         self.running_step = Some(Step::Clone);
@@ -262,7 +193,7 @@ impl Manager {
         Ok(())
     }
 
-    fn source(&self, address: &str) -> String {
+    pub(super) fn source(&self, address: &str) -> String {
         let (host, port) = config::address(address).unwrap_or((address, 0));
         let options = &self.parts.options;
         let connection = config::connection(host, port, &options.run_dir, options.security.mode());
@@ -303,6 +234,7 @@ mod tests {
     fn data_is_rewound_only_from_an_older_timeline_that_its_checkpoint_shows() {
         let on = |timeline, newest_timeline| Control {
             shut_down: false,
+            in_recovery: false,
             checkpoint: 9,
             redo: 9,
             timeline,
