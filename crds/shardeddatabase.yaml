@@ -1679,7 +1679,7 @@ spec:
                 - message: storage.size must be at least 64Mi
                   rule: quantity(self.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('64Mi')) >= 0
                 - message: storage.maxSize must be at least storage.size
-                  rule: '!has(self.maxSize) || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
+                  rule: '!has(self.maxSize) || !self.maxSize.matches(''^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$'') || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
                   enabled: false
@@ -1955,7 +1955,7 @@ spec:
                   - status
                   - type
                   type: object
-                maxItems: 16
+                maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
                 - type

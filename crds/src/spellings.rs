@@ -32,10 +32,15 @@ pub(crate) fn accept(root: &mut JSONSchemaProps) {
     root.properties.iter_mut().filter_map(|fields| fields.get_mut("spec")).for_each(accept_in_field);
 }
 
+/// The expression of a rule that tests a field for a pattern of the schema.
+pub(crate) fn matches(field: &str, pattern: &str) -> String {
+    format!("{field}.matches('{}')", pattern.replace(r"\.", "[.]"))
+}
+
 fn accept_in_field(schema: &mut JSONSchemaProps) {
     convert_arguments(schema);
     if let Some((pattern, message)) = FORMATS.iter().find(|(it, _)| schema.pattern.as_deref() == Some(it)) {
-        add_rule(schema, format!("self.matches('{}')", pattern.replace(r"\.", "[.]")), (*message).to_owned());
+        add_rule(schema, matches("self", pattern), (*message).to_owned());
     }
     if let Some(values) = schema.enum_.take() {
         let names: Vec<&str> = values.iter().filter_map(|value| value.0.as_str()).collect();

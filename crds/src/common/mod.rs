@@ -28,7 +28,11 @@ pub use import::{Import, ImportDifference, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 
-use crate::{duration::Duration, quantity::Bytes};
+use crate::{
+    duration::Duration,
+    quantity::{self, Bytes},
+    spellings,
+};
 
 /// Rule of the whole resource. Its name is part of the names of its objects, which can have 63 characters.
 pub(crate) fn name_leaves_room() -> Rule {
@@ -156,8 +160,7 @@ fn default_password_key() -> String {
 #[x_kube(
     validation = Rule::new("quantity(self.size).compareTo(quantity('64Mi')) >= 0")
         .message("storage.size must be at least 64Mi"),
-    validation = Rule::new("!has(self.maxSize) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0")
-        .message("storage.maxSize must be at least storage.size"),
+    validation = max_size_is_at_least_size(),
 )]
 pub struct StorageSpec {
     /// Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
@@ -173,6 +176,15 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
+}
+
+/// A text that is no size gets only the message of its own field.
+fn max_size_is_at_least_size() -> Rule {
+    let is_size = spellings::matches("self.maxSize", quantity::PATTERN);
+    Rule::new(format!(
+        "!has(self.maxSize) || !{is_size} || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0"
+    ))
+    .message("storage.maxSize must be at least storage.size")
 }
 
 fn default_size() -> Bytes {

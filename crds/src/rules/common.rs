@@ -174,6 +174,10 @@ fn the_limit_of_growth_is_at_least_the_size() {
         kind.accepts(&limit("1024Mi"));
         kind.accepts_update(&limit("1.5 GiB"), &limit("1Ti"));
         kind.refuses(&limit("1GB"), "storage.maxSize must be at least storage.size");
+        for text in ["", "a lot"] {
+            let refusal = (kind.0)("demo", &limit(text), None).unwrap();
+            assert!(refusal.contains("must be a size like") && !refusal.contains("quantity"), "{refusal}");
+        }
     }
     sync.refuses(&limit("2Gi"), "storage.maxSize is not supported");
 }
@@ -186,5 +190,15 @@ fn only_a_sharded_database_has_differential_backups_and_standbys() {
         for kind in KINDS {
             kind.refuses(&spec, &format!("{parent}.{field} is supported only"));
         }
+    }
+}
+
+#[test]
+fn a_status_has_room_for_all_conditions() {
+    for (file, crd) in crate::all() {
+        let crd = json!(crd);
+        let status = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
+        let room = status["properties"]["conditions"]["maxItems"].as_u64().unwrap();
+        assert!(room >= crate::conditions::Type::ALL.len() as u64, "{file}");
     }
 }

@@ -232,7 +232,7 @@ pub struct StorageClusterStatus {
     /// The health of the resource. `Ready` sums it up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".to_owned()]))]
-    #[schemars(length(max = 16))]
+    #[schemars(length(max = 32))]
     pub conditions: Vec<Condition>,
     /// Number of pods.
     #[serde(default)]
