@@ -178,7 +178,26 @@ impl TopologyClient {
         if status.is_success() {
             return Ok(body);
         }
-        let message = String::from_utf8_lossy(&body).chars().take(300).collect();
+        let message = refusal_message(&body);
         Err(TopologyError::Refused { member: member.to_owned(), status: status.as_u16(), message })
+    }
+}
+
+/// The message of a JSON error, or else the start of the body.
+fn refusal_message(body: &[u8]) -> String {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = String::from_utf8_lossy(body);
+    json["error"]["message"].as_str().unwrap_or(&text).chars().take(300).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::refusal_message;
+
+    #[test]
+    fn a_refusal_is_shown_without_its_json() {
+        let body = br#"{"error":{"code":"no_leader","message":"there is no leader","retryable":true}}"#;
+        assert_eq!(refusal_message(body), "there is no leader");
+        assert_eq!(refusal_message(b"Bad Gateway"), "Bad Gateway");
     }
 }
