@@ -132,6 +132,13 @@ impl<'a> DataVolumes<'a> {
         steps.collect()
     }
 
+    /// The pods that should run, but have not reported their file systems.
+    pub(crate) fn silent_pods(&self) -> Vec<String> {
+        let wanted = 0..self.members.live_replicas().unwrap_or(0);
+        let silent = wanted.filter(|ordinal| !self.file_systems.contains_key(ordinal));
+        silent.map(|ordinal| names::member(&self.set.name, ordinal)).collect()
+    }
+
     fn begin(
         &self,
         claim: &PersistentVolumeClaim,

@@ -43,9 +43,20 @@ pub(super) async fn expand<K: Kind>(ctx: &Context, situation: &Situation<K>, sta
         let generation = status["observedGeneration"].as_i64();
         all = conditions::update(&all, &[blocked], generation, &Time(situation.inputs.now));
     } else {
-        all.retain(|condition| condition.type_ != Type::VolumesCannotGrow.as_str());
+        all.retain(|condition| {
+            condition.type_ != Type::VolumesCannotGrow.as_str() || may_still_hold(situation, condition)
+        });
     }
     status["conditions"] = json!(all);
+}
+
+/// Whether the condition names a pod that does not answer now, and the spec is still the same.
+fn may_still_hold<K: Kind>(situation: &Situation<K>, blocked: &Condition) -> bool {
+    let Situation { live, seen, valid, .. } = situation;
+    let all = valid.iter().flat_map(|valid| K::volumes(valid, seen));
+    let mut silent = all.flat_map(|volumes| volumes.silent_pods());
+    blocked.observed_generation == live.metadata.generation
+        && silent.any(|pod| blocked.message.split([' ', ',', ':']).any(|word| word == pod))
 }
 
 async fn take_steps<K: Kind>(ctx: &Context, situation: &Situation<K>) -> Obstacles {

@@ -118,6 +118,32 @@ async fn a_full_volume_grows_to_its_limit_without_a_restart_and_its_replacement_
 }
 
 #[tokio::test]
+async fn an_obstacle_stays_while_its_pod_is_down_unless_the_spec_changes() {
+    let spec = spec();
+    for namespace in [
+        Namespace::serving_storage(&spec).await,
+        Namespace::serving_galera(&spec).await,
+        Namespace::serving_sharded(&spec).await,
+    ] {
+        namespace.set_limit(Some("100Gi"));
+        for (used, is_blocked) in [(90, true), (10, false), (90, true)] {
+            namespace.report_gib(used, 100);
+            namespace.settle().await;
+            assert_eq!(namespace.condition(BLOCKED).starts_with("MaxSizeReached"), is_blocked);
+        }
+
+        let blocked = namespace.condition(BLOCKED);
+        namespace.answers.lock().unwrap().clear();
+        namespace.settle().await;
+        assert_eq!((namespace.is_ready(), namespace.condition(BLOCKED)), (false, blocked));
+
+        namespace.set_limit(None);
+        namespace.settle().await;
+        assert_eq!(namespace.condition(BLOCKED), "");
+    }
+}
+
+#[tokio::test]
 async fn a_refused_expansion_is_reported_and_refuses_no_spec() {
     let mut namespace = Namespace::serving_storage(&spec()).await;
     // It would keep the classes for a minute.
