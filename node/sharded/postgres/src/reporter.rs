@@ -15,6 +15,7 @@ use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::memory::MemoryFile;
 use crate::prober::Prober;
+use crate::restore::RestoreState;
 use crate::run::Options;
 use crate::sql::{Local, Probe};
 
@@ -63,6 +64,7 @@ pub(crate) struct Reporter {
     pub(crate) id: Id,
     pub(crate) boot: u64,
     pub(crate) memory: MemoryFile,
+    pub(crate) restore: RestoreState,
     pub(crate) client: TopologyClient,
     pub(crate) inputs: watch::Receiver<Inputs>,
     pub(crate) facts: watch::Receiver<Facts>,
@@ -198,8 +200,9 @@ impl Reporter {
         let released =
             facts.released.filter(|released| released.term == known.term && facts.server.is_none());
         let error = self.options.backups.restore_error().unwrap_or_default();
-        // Only the first instance of a standby database has data, so the first election must wait for no other.
-        let is_alone = self.options.backups.standby().is_some() && self.memory.saved().system == 0;
+        // A volume records a standby only after an election in which all instances were empty. They stay empty until the
+        // shard has a primary, so later elections need not wait for them. A new volume has no such proof.
+        let is_alone = self.restore.is_standby() && self.memory.saved().system == 0;
         Report {
             shard: self.options.shard,
             id: self.id,

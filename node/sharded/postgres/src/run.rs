@@ -159,11 +159,13 @@ pub async fn run_with_shared_memory(
         report: watch::Sender::default(),
         job: watch::Sender::default(),
     };
+    let restore = RestoreState::open(Arc::clone(&options))?;
     let reporter = Reporter {
         options: Arc::clone(&options),
         id: Id { ordinal: options.ordinal, incarnation: saved.incarnation },
         boot: saved.boots,
         memory: MemoryFile::open(volume.root())?,
+        restore: restore.clone(),
         client: TopologyClient::with_security(options.security.clone())?,
         inputs: inputs.clone(),
         facts,
@@ -171,7 +173,6 @@ pub async fn run_with_shared_memory(
         fence: fence.clone(),
         local: local.clone(),
     };
-    let restore = RestoreState::open(Arc::clone(&options))?;
     let state = ServiceState::new(options.backups.clone(), report, drain, status.clone(), local.clone());
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());

@@ -20,7 +20,7 @@ use crate::space::{Pressure, Space};
 use crate::wal::SEGMENT_BYTES;
 
 const SEGMENTS_AT_ONCE: usize = 8;
-/// For the compressed segments of all downloads.
+/// The compressed segments of all running downloads may use this much memory.
 const MEMORY_BYTES_MAX: u64 = 48 << 20;
 const REPLAY_INTERVAL: Duration = Duration::from_millis(50);
 const POINT_INTERVAL: Duration = Duration::from_secs(2);

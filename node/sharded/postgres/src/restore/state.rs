@@ -59,7 +59,7 @@ impl RestoreState {
         Ok(Self { options, record, writing: Arc::default(), problems: Arc::default() })
     }
 
-    /// For the authenticated port.
+    /// The route on which routers read and advance a standby's goal. It belongs on the authenticated port.
     pub(crate) fn route(&self) -> Router {
         Router::new()
             .route(PATH, get(report).post(apply).layer(body::limit(ROUND_BYTES_MAX)))

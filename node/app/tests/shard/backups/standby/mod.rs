@@ -2,6 +2,8 @@
 
 #[cfg(feature = "long")]
 mod obstacles;
+#[cfg(feature = "long")]
+mod way_back;
 
 use std::time::Instant;
 
@@ -19,7 +21,7 @@ use crate::shard::backups::{KIND, version};
 use crate::shard::bank::{self, Bank};
 use crate::shard::cluster::{Cluster, Layout, connect, connect_as};
 
-/// Starts the routers and the first instances, but no replica.
+/// Starts all processes, and chooses the backup.
 async fn follow(cluster: &mut Cluster, restore: &Restore, version: &str) -> Standby {
     set_restore(cluster.folder.path(), restore);
     set_standby(cluster, &Standby::default());
@@ -28,8 +30,8 @@ async fn follow(cluster: &mut Cluster, restore: &Restore, version: &str) -> Stan
         router.process.command.env("QUARTET_POSTGRES_VERSION", version);
         router.process.start();
     }
-    for shard in &mut cluster.shards {
-        shard[0].start();
+    for instance in cluster.shards.iter_mut().flatten() {
+        instance.start();
     }
 
     let found = async || cluster.routers[0].admin().backups().await.ok()?.restore?.found;
@@ -101,7 +103,6 @@ async fn transfers_add_up_after_the_source_and_its_bucket_are_lost() {
     let settings = follow(&mut standby, &restore, &version(&source).await).await;
     catches_up(&standby).await;
     assert!(connect_as("app", "new", &standby.ports()).await.is_none());
-    standby.shards[0][1].start();
     for instance in standby.shards.iter().flatten() {
         until("the instance is ready", async || instance.is_ready().await.then_some(())).await;
     }
@@ -125,6 +126,9 @@ async fn transfers_add_up_after_the_source_and_its_bucket_are_lost() {
     drop((source, server));
     bank.close().await;
     std::fs::remove_file(standby.folder.path().join(RESTORE_FILE)).unwrap();
+    // The follower must be elected again, while its replica is down.
+    standby.shards[0][0].kill();
+    has_no_primary(&standby, "to choose the first primary").await;
     for shard in &mut standby.shards {
         shard[0].start();
     }
@@ -149,4 +153,30 @@ async fn transfers_add_up_after_the_source_and_its_bucket_are_lost() {
     standby.shards[0][1].start();
     standby.streaming().await;
     bank.audit_restored(&standby, point.began, point.at).await;
+    waits_for_a_replica_that_may_have_writes(&mut standby).await;
+}
+
+/// Only the replica's volume is left of a promoted shard, and the settings are those of a standby.
+async fn waits_for_a_replica_that_may_have_writes(promoted: &mut Cluster) {
+    for instance in &mut promoted.shards[0] {
+        instance.kill();
+    }
+    std::fs::remove_dir_all(promoted.shards[0][0].data()).unwrap();
+    for (ordinal, router) in promoted.routers.iter_mut().enumerate() {
+        router.process.kill();
+        std::fs::remove_dir_all(promoted.folder.path().join(format!("router-{ordinal}"))).unwrap();
+    }
+
+    for router in &mut promoted.routers {
+        router.process.start();
+    }
+    promoted.shards[0][0].start();
+    has_no_primary(promoted, "Waiting for instance 1 to choose the first primary").await;
+
+    promoted.shards[0][1].start();
+    has_no_primary(promoted, "Instance 1 is the most advanced replica").await;
+}
+
+async fn has_no_primary(cluster: &Cluster, why: &str) {
+    cluster.until(0, why, |shard| shard.reason.contains(why).then_some(())).await;
 }
