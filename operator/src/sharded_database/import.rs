@@ -15,7 +15,7 @@ use quartet_crds::{
     sharded_database::{ShardedDatabase, ShardedDatabaseSpec},
 };
 
-use super::{Observed, POSTGRES_PORT, Plan, Valid};
+use super::{Observed, POSTGRES_PORT, Plan, Valid, volumes};
 use crate::{
     children::{
         network::{allow_to, tcp},
@@ -161,10 +161,23 @@ impl ObservedImport {
 /// A missing request would cancel the import, so the last one stays while the source's Secret is unusable.
 fn request(valid: &Valid, seen: &Observed) -> Option<Request> {
     let import = valid.spec.import.as_ref().filter(|_| !seen.moves.import.is_done())?;
-    seen.moves.import.request(&valid.spec, import).ok().or_else(|| {
-        let last = value(seen.own_secrets.get(&names::passwords(&valid.parent.name))?, FILE)?;
-        Some(Request { id: seen.moves.import.id.clone(), ..serde_json::from_slice(&last.0).ok()? })
-    })
+    let last = last_request(valid, seen);
+    let Ok(mut request) = seen.moves.import.request(&valid.spec, import) else { return last };
+
+    // Each change of the request interrupts the import. So it learns of growth only when a check has blocked it.
+    let is_blocked =
+        seen.moves.import.progress.as_ref().is_some_and(|progress| progress.phase == Phase::Blocked);
+    let grown_bytes = volumes::grown_bytes(valid, seen);
+    request.volume_bytes = match last {
+        Some(last) if !is_blocked => last.volume_bytes.min(grown_bytes).max(request.volume_bytes),
+        _ => grown_bytes.max(request.volume_bytes),
+    };
+    Some(request)
+}
+
+fn last_request(valid: &Valid, seen: &Observed) -> Option<Request> {
+    let last = value(seen.own_secrets.get(&names::passwords(&valid.parent.name))?, FILE)?;
+    Some(Request { id: seen.moves.import.id.clone(), ..serde_json::from_slice(&last.0).ok()? })
 }
 
 /// The entry for the Secret of passwords.

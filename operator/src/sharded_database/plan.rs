@@ -302,7 +302,7 @@ fn children(
 ) {
     let (inputs, moving) = (view.inputs, seen.moves.record.r#move.as_ref());
     let mut settings =
-        settings::with_options(valid, moving, options, super::volumes::room_for_move(valid, seen));
+        settings::with_options(valid, moving, options, super::volumes::grown_bytes(valid, seen));
     let passwords = secrets::passwords(valid, seen, &inputs.secret);
     settings.data.get_or_insert_default().insert(RECORD_FILE.to_owned(), record.to_owned());
     let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);

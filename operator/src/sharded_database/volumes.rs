@@ -1,7 +1,7 @@
 //! `storage.maxSize` for shards. Each grows by itself, and those of a move get the size of the largest that serves.
 
 use super::{Observed, Shard, Valid, shard};
-use crate::members::expansion::{DataVolumes, FileSystem, bytes};
+use crate::members::expansion::{DataVolumes, FileSystem};
 
 pub(super) fn all<'a>(valid: &Valid, seen: &'a Observed) -> Vec<DataVolumes<'a>> {
     let mut all = serving(valid, seen);
@@ -15,13 +15,9 @@ pub(super) fn all<'a>(valid: &Valid, seen: &'a Observed) -> Vec<DataVolumes<'a>>
     all
 }
 
-/// The size with which the routers check that a move has room. Each change interrupts the move, so it is the limit
-/// once the new shards exist.
-pub(super) fn room_for_move(valid: &Valid, seen: &Observed) -> Option<u64> {
-    match &valid.spec.storage.max_size {
-        Some(limit) if seen.moves.created(&valid.spec).is_some() => bytes(limit.as_str()),
-        _ => largest(&serving(valid, seen)),
-    }
+/// The size with which the routers check that a move or an import has room.
+pub(super) fn grown_bytes(valid: &Valid, seen: &Observed) -> Option<u64> {
+    largest(&all(valid, seen))
 }
 
 fn largest(all: &[DataVolumes<'_>]) -> Option<u64> {

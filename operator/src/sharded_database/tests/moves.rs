@@ -77,6 +77,12 @@ impl Store {
         plan
     }
 
+    fn grow(&mut self, shard: usize, size: &str) {
+        let claim = self.seen.shards[shard].members.claims.get_mut(&0).unwrap();
+        claim.spec = serde_json::from_value(json!({"resources": {"requests": {"storage": size}}})).unwrap();
+        claim.status = serde_json::from_value(json!({"capacity": {"storage": size}})).unwrap();
+    }
+
     /// Their pods have ended.
     fn retire(&mut self, mut shards: Vec<Shard>) {
         for shard in &mut shards {
@@ -111,15 +117,13 @@ fn a_move_changes_no_pod_that_serves_and_creates_its_own_after_the_check() {
 }
 
 #[test]
-fn new_shards_get_the_largest_grown_size_and_further_growth_does_not_interrupt_the_move() {
+fn new_shards_and_the_check_for_room_get_the_largest_grown_size() {
     let mut store = Store::moving();
     store.obj.spec.storage.max_size = Some(quartet_crds::quantity::Bytes::new("1Ti"));
     store.reports(1, Phase::Creating);
 
-    let [before, after] = ["5Gi", "6Gi"].map(|size| {
-        let claim = store.seen.shards[1].members.claims.get_mut(&0).unwrap();
-        claim.spec = serde_json::from_value(json!({"resources": {"requests": {"storage": size}}})).unwrap();
-        claim.status = serde_json::from_value(json!({"capacity": {"storage": size}})).unwrap();
+    for (size, bytes) in [("5Gi", 5_u64 << 30), ("6Gi", 6 << 30)] {
+        store.grow(1, size);
         let valid = ShardedDatabases::validate(&store.obj, &store.seen, &inputs(100)).unwrap();
         let mut plan =
             crate::reconcile::plan::<ShardedDatabases>(&store.obj, &valid, &store.seen, &inputs(100));
@@ -127,9 +131,9 @@ fn new_shards_get_the_largest_grown_size_and_further_growth_does_not_interrupt_t
         let new = json!(plan.stateful_set("store-g1-0").unwrap().spec);
         assert_eq!(new["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"], size);
         assert!(!json!(plan.stateful_set("store-shard-0").unwrap().metadata).to_string().contains(size));
-        plan.apply.into_iter().find(|child| child.name() == "store-settings").unwrap()
-    });
-    assert_eq!(before, after);
+        let settings = plan.apply.iter().find(|child| child.name() == "store-settings").unwrap();
+        assert!(settings.object.to_value().unwrap().to_string().contains(&bytes.to_string()));
+    }
 }
 
 #[test]
@@ -272,4 +276,33 @@ fn an_import_has_its_source_and_port_until_it_is_done() {
     store.reconcile();
     (store.seen.moves.import.secret, store.seen.moves.import.progress) = (None, None);
     assert_eq!(access(&store.reconcile()), (Reason::Settled, false, false));
+}
+
+#[test]
+fn an_import_gets_the_grown_size_only_while_it_is_blocked() {
+    let (obj, seen) = running();
+    let mut store = Store { obj, seen: Observed { shards: vec![with_claim("store-shard-0")], ..seen } };
+    store.edit(&json!({
+        "shards": 1, "sharding": [], "databases": [{"name": "app"}], "import": {"uriSecretRef": {"name": "old"}},
+        "storage": {"size": "2Gi", "maxSize": "1Ti"},
+    }));
+    let uri = crate::children::secrets::text("postgres://me:hidden@old/app");
+    store.seen.moves.import.secret =
+        serde_json::from_value(json!({"metadata": {"name": "old"}, "data": {"uri": uri}})).unwrap();
+
+    for (phase, size, gibibytes) in [
+        (import::Phase::Checking, "2Gi", 2),
+        (import::Phase::Copying, "3Gi", 2),
+        (import::Phase::Blocked, "3Gi", 3),
+        (import::Phase::Copying, "4Gi", 3),
+        (import::Phase::Failed, "4Gi", 3),
+    ] {
+        store.grow(0, size);
+        store.seen.moves.import.progress = Some(import::Progress { phase, ..import::Progress::default() });
+        let passwords = super::secret(&store.reconcile(), "store-passwords");
+
+        let request: import::Request = serde_json::from_str(&super::text(&passwords, import::FILE)).unwrap();
+        assert_eq!(request.volume_bytes, Some(gibibytes << 30), "{phase:?} with {size}");
+        store.seen.own_secrets.insert("store-passwords".into(), passwords);
+    }
 }

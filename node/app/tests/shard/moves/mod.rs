@@ -103,6 +103,7 @@ async fn all_obstacles_are_named_before_anything_is_created() {
     let superuser = cluster.shards[0][0].superuser().await.unwrap();
     session.batch_execute("CREATE TABLE days (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE today PARTITION OF days DEFAULT").await.unwrap();
     superuser.batch_execute("CREATE ROLE other; ALTER TABLE today OWNER TO other").await.unwrap();
+    operator::set(&cluster, &json!({"volumeBytes": 1}));
     let asked = Move::ask(&mut cluster, 1, shards(2));
     let message = asked.until(|it| it.progress.phase == Phase::Blocked).await.progress.message;
     for name in [
@@ -116,6 +117,7 @@ async fn all_obstacles_are_named_before_anything_is_created() {
         "named",
         "citext DROP TABLE public.added",
         SAME_OWNER,
+        "spec.storage.size",
     ] {
         assert!(message.contains(name) && !message.contains("column name"), "{name}: {message}");
     }
@@ -123,6 +125,7 @@ async fn all_obstacles_are_named_before_anything_is_created() {
         DROP TABLE items, docs, parts, scratch, events; SELECT lo_unlink(oid) FROM pg_largeobject_metadata";
     session.batch_execute(remove).await.unwrap();
     superuser.batch_execute(SAME_OWNER).await.unwrap();
+    operator::set(asked.cluster, &json!({"volumeBytes": 1 << 30}));
     asked.until(|it| it.progress.phase == Phase::Creating).await;
     asked.cancel();
     assert!(!asked.end(true).await);

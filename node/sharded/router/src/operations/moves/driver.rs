@@ -157,7 +157,8 @@ impl Run<'_> {
 
     async fn obstacles(&self) -> Result<Vec<String>, Stop> {
         let new = self.new.settings.borrow().clone();
-        let mut found = check(&self.old.shards, &new, self.wanted.volume_bytes, Purpose::Move).await?;
+        let volume_bytes = self.mover.inputs.borrow().generations.volume_bytes;
+        let mut found = check(&self.old.shards, &new, volume_bytes, Purpose::Move).await?;
         if !found.refused_code.is_empty() && !self.mover.requests.borrow().moves.allow_refused_code {
             found.obstacles.push(
                 "The new shards would refuse stored code. Change it, or set spec.moves.allowRefusedCode:"

@@ -125,7 +125,9 @@ impl<'a> Run<'a> {
             let mut was_broken = self.found.broken;
             while let Ok(moves) = self.renew().await {
                 let has_just_broken = moves.broken && !was_broken;
-                if has_just_broken || self.mover.inputs.borrow().generations != self.wanted {
+                let phase = self.phase();
+                if has_just_broken || ends_epoch(&self.wanted, &self.mover.inputs.borrow().generations, phase)
+                {
                     return;
                 }
                 was_broken = moves.broken;
@@ -341,4 +343,24 @@ pub(super) fn boolean(text: &str) -> Result<bool, QueryError> {
 
 pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, QueryError> {
     text.parse().map_err(|_| std::io::Error::other(format!("{text:?} is not a number")).into())
+}
+
+/// Whether the operator asks for something else now. Volumes grow during a move, and only a blocked one waits for that.
+fn ends_epoch(before: &Generations, now: &Generations, phase: Phase) -> bool {
+    let volume_bytes = if phase == Phase::Blocked { now.volume_bytes } else { before.volume_bytes };
+    *before != Generations { volume_bytes, ..now.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Generations, Phase, ends_epoch};
+
+    #[test]
+    fn a_grown_volume_interrupts_only_a_blocked_move() {
+        let before = Generations { volume_bytes: Some(4), ..Generations::default() };
+        let grown = Generations { volume_bytes: Some(5), ..Generations::default() };
+        assert!(ends_epoch(&before, &grown, Phase::Blocked));
+        assert!(!ends_epoch(&before, &grown, Phase::Copying));
+        assert!(ends_epoch(&before, &Generations { canceled: true, ..grown }, Phase::Copying));
+    }
 }
