@@ -211,6 +211,12 @@ impl Decision {
                 let busy = if *reason == Reason::Restoring { Type::Progressing } else { Type::Degraded };
                 observed.push(Observation::new(busy, true, *reason, message));
             }
+            // A standby follows only after its backup is restored.
+            let says_following = conditions::find(&all, Type::Available)
+                .is_some_and(|available| available.reason == Reason::Following.as_str());
+            if says_following && matches!(reason, Reason::Restoring | Reason::RestoreFailed) {
+                observed.push(Observation::new(Type::Available, false, *reason, message));
+            }
         }
         all.retain(|condition| self.backed_up.is_some() || condition.type_ != Type::BackedUp.as_str());
         let ours = conditions::update(&read(before), &observed, generation, &Time(now));
