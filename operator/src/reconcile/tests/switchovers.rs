@@ -63,6 +63,8 @@ async fn a_switchover_waits_while_the_lag_shrinks_until_it_is_small() {
         let mut namespace = switching(cause, "0s").await;
         for lag in (100..=1000).rev().step_by(100) {
             assert!(!begins(&mut namespace, 50, 1000, lag).await, "{cause:?} at {lag}");
+            let resource = namespace.api.get(&namespace.path).unwrap();
+            assert_eq!(resource["status"]["shards"][0]["instances"][1]["replayLagBytes"], lag << 20);
         }
         assert!(begins(&mut namespace, 1, 1000, 10).await, "{cause:?}");
     }
