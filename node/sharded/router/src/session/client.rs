@@ -5,8 +5,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use quartet_pgwire::{Backend, Frame, Frontend, SqlError, SqlState, put_complete, put_text};
+use bytes::{Bytes, BytesMut};
+use quartet_pgwire::{
+    Backend, Frame, Frontend, SqlError, SqlState, put_complete, put_list, put_text, put_value,
+};
 use quartet_security::{Peer, ReadHalf, Stream, WriteHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
@@ -157,6 +159,14 @@ impl Client {
         for frame in frames {
             frame.write(&mut self.out);
         }
+    }
+
+    /// Adds a row with one column.
+    pub(super) fn send_value(&mut self, value: impl Into<Bytes>) {
+        let values: [Bytes; 1] = [value.into()];
+        Backend::DataRow.write_with(&mut self.out, |out| {
+            put_list(out, &values, |out, value| put_value(out, Some(value)));
+        });
     }
 
     pub(super) fn complete(&mut self, tag: &str) {

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use crate::control::interrupts::Interrupts;
 use crate::shards::connection::{Credentials, QueryError, ServerConnection};
-use crate::shards::topology::{Role, Target, Topology};
+use crate::shards::topology::{Target, Topology};
 use crate::shards::users::Users;
 
 /// Interval of connection attempts to a primary that is starting.
@@ -121,10 +121,7 @@ impl Shards {
 
     /// A connection to the primary, or to a replica while there is none.
     pub(crate) async fn reader(&self, database: &str, shard: u16) -> Result<Admin<'_>, QueryError> {
-        let replica = self.topology.shard(shard, |known| {
-            let address = known.replicas.first()?.address.clone();
-            Some(Target { shard, role: Role::Replica, term: known.term, address })
-        });
+        let replica = self.topology.first_replica(shard);
         match (self.admin(database, shard).await, replica) {
             (Err(QueryError::Router(_)), Some(replica)) => self.at(database, &replica).await,
             (admin, _) => admin,

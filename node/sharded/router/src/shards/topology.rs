@@ -53,6 +53,13 @@ impl Topology {
         })
     }
 
+    pub(crate) fn first_replica(&self, shard: u16) -> Option<Target> {
+        self.shard(shard, |known| {
+            let address = known.replicas.first()?.address.clone();
+            Some(Target { shard, role: Role::Replica, term: known.term, address })
+        })
+    }
+
     pub(crate) async fn wait_for_primary(&self, shard: u16, deadline: Instant) -> Result<Target, SqlError> {
         self.wait(deadline, || self.primary(shard)).await.ok_or_else(|| {
             SqlError::new(SqlState::CANNOT_CONNECT_NOW, format!("shard {shard} has no primary"))

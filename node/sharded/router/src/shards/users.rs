@@ -10,7 +10,7 @@ use hmac::{Hmac, Mac};
 use quartet_client::additions::{Additions, Entry};
 use quartet_client::rights::{self, UserAccess, UserRights};
 use quartet_pgwire::{SqlError, SqlState};
-use quartet_supervise::files::{self, FileError};
+use quartet_supervise::files;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -37,10 +37,7 @@ impl Users {
 
     /// `None` if the user has no file, or it is empty or unreadable.
     pub(crate) fn password(&self, user: &str) -> Option<String> {
-        if user.is_empty() || user.starts_with('.') || user.contains('/') {
-            return None;
-        }
-        files::text(&self.folder.join(user)).ok().filter(|password| !password.is_empty())
+        files::password(&self.folder, user).ok().flatten()
     }
 
     pub(crate) fn additions(&self) -> Result<Additions, SqlError> {
@@ -50,13 +47,9 @@ impl Users {
 
     /// The users who are no plain owners.
     pub(crate) fn special(&self) -> Result<BTreeMap<String, Entry<UserAccess>>, SqlError> {
-        let released = match files::json(&self.folder.join(rights::FILE)) {
-            Err(FileError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-                UserRights::new()
-            }
-            read => read.map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))?,
-        };
-        Ok(rights::merge(&released, &self.additions()?))
+        let released: Option<UserRights> = files::optional(files::json(&self.folder.join(rights::FILE)))
+            .map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))?;
+        Ok(rights::merge(&released.unwrap_or_default(), &self.additions()?))
     }
 
     /// None for a plain owner or an unknown name. Fails for a user whose settings this version does not understand.

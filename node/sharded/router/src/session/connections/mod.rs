@@ -181,6 +181,11 @@ impl Connections {
         self.connection_for(Scope::Shard(shard), shard, run_on).await
     }
 
+    /// Like [`Self::connection`], for what every instance can answer.
+    pub(super) async fn any(&mut self) -> Result<ConnectionKey> {
+        self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await
+    }
+
     /// Like [`Self::connection`]. `scope`: the shards that the work may need.
     pub(super) async fn connection_for(
         &mut self,

@@ -9,7 +9,7 @@ use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::{Effects, is_custom_setting};
 
-use super::{ConnectionKey, Connections, RunOn};
+use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
 use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues as Values;
@@ -271,24 +271,9 @@ impl Connections {
         Ok(())
     }
 
-    /// Adopts the values that these settings have on a connection.
-    pub(super) async fn read_back_names(
-        &mut self,
-        client: &mut Client,
-        connection: ConnectionKey,
-        names: Vec<String>,
-    ) -> Result<()> {
-        if names.is_empty() {
-            return Ok(());
-        }
-        let mut changes = Changes::default();
-        changes.add(connection, names);
-        self.read_back(client, changes).await
-    }
-
     pub(crate) async fn discard_state(&mut self, client: &mut Client) -> Result<()> {
         // Taken first, so that it has the names of the session's own settings.
-        let first = self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?;
+        let first = self.any().await?;
         for instance in self.all() {
             instance.prepared.clear();
             instance.described.clear();
@@ -303,14 +288,7 @@ impl Connections {
 
         let mut changes = Changes::default();
         let is_open = self.get(first)?.is_open();
-        changes.add(
-            if is_open {
-                first
-            } else {
-                self.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?
-            },
-            names,
-        );
+        changes.add(if is_open { first } else { self.any().await? }, names);
         self.read_back(client, changes).await
     }
 }

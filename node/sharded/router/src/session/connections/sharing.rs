@@ -17,12 +17,11 @@ use quartet_plan::{Action, Effects, Plan, Statement, only_reads};
 use sha2::{Digest, Sha256};
 
 use super::defaults::Defaults;
-use super::settings::{CHANGED, custom_settings};
+use super::settings::{CHANGED, Changes, custom_settings};
 use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
 use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::Usage;
-use crate::shards::topology::{Role, Target};
 
 /// Whether the session has state that cannot move, and the number of prepared statements.
 const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()) \
@@ -268,7 +267,11 @@ impl Connections {
             settings.apply(instance).await?;
             let mut names = instance.query(CHANGED).await?.concat();
             names.extend(self.leftovers.names.iter().cloned());
-            self.read_back_names(client, connection, names).await?;
+            if !names.is_empty() {
+                let mut changes = Changes::default();
+                changes.add(connection, names);
+                self.read_back(client, changes).await?;
+            }
         }
         if state == State::LostStatements {
             self.get(connection)?.abandon().await;
@@ -303,13 +306,7 @@ impl Connections {
         let _turn = router.login_turns.acquire().await;
         let topology = &router.shards.topology;
         let shard = self.context.any_shard();
-        let replica = || {
-            topology.shard(shard, |known| {
-                let address = known.replicas.first()?.address.clone();
-                Some(Target { shard, role: Role::Replica, term: known.term, address })
-            })
-        };
-        let target = topology.primary(shard).or_else(replica);
+        let target = topology.primary(shard).or_else(|| topology.first_replica(shard));
         let row = async {
             let mut admin = router.shards.at("postgres", &target?).await.ok()?;
             login_facts(&mut admin, user, &self.context.database).await.ok()?.pop()

@@ -18,7 +18,6 @@ use tokio::time::timeout;
 
 use super::Session;
 use crate::session::client::Client;
-use crate::session::connections::RunOn;
 use crate::session::connections::settings::APPLICATION_NAME;
 use crate::session::context::Context;
 use crate::session::replication;
@@ -173,8 +172,7 @@ impl Session {
         }
 
         self.transaction.connections.identify().await;
-        let connection =
-            self.transaction.connections.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?;
+        let connection = self.transaction.connections.any().await?;
         let instance = self.transaction.connections.get(connection)?;
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.
@@ -293,11 +291,8 @@ impl Client {
 
     /// Authenticates the client and returns its password, which the router needs for the instances.
     async fn authenticate(&mut self, router: &Shared, user: &str, listed: bool) -> Result<String> {
-        Backend::Authentication.write_with(&mut self.out, |out| {
-            out.put_u32(authentication::SASL);
-            put_text(out, "SCRAM-SHA-256");
-            out.put_u8(0);
-        });
+        // The list of mechanisms ends with an empty name.
+        self.sasl(authentication::SASL, "SCRAM-SHA-256\0\0");
 
         let mut first = Reader::new(self.response().await?);
         let mechanism = first.text()?;

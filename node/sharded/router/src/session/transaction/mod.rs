@@ -47,9 +47,10 @@ use super::context::Context;
 use crate::shards::connection::Result;
 use crate::shards::metrics::Reach;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Started by the client with BEGIN.
+    #[default]
     Block,
     /// The statements of one Query message.
     Message,
@@ -81,6 +82,7 @@ pub(crate) struct Transaction {
 }
 
 /// A transaction that has begun.
+#[derive(Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Open {
     kind: Kind,
@@ -184,24 +186,9 @@ impl Transaction {
         self.context.handle.activity().began_us = jiff::Timestamp::now().as_microsecond();
         self.open = Some(Open {
             kind,
-            failed: false,
             begin: "BEGIN".into(),
-            participants: Vec::new(),
-            steps: Vec::new(),
-            isolation: Isolation::ReadCommitted,
-            has_snapshot: false,
-            has_queried: false,
-            clock: None,
             untimed_since: Some(Instant::now()),
-            begun_on: None,
-            changes: Changes::default(),
-            copied_triggers: Vec::new(),
-            definitions: None,
-            plans_epoch: None,
-            timers: None,
-            is_chained: false,
-            tenant: None,
-            kept: Vec::new(),
+            ..Open::default()
         });
     }
 

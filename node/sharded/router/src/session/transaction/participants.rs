@@ -44,8 +44,9 @@ impl Participant {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Isolation {
+    #[default]
     ReadCommitted,
     RepeatableRead,
     Serializable,

@@ -9,8 +9,8 @@ use quartet_plan::{Action, Effects, Statement, is_custom_setting};
 use super::Transaction;
 use super::timers::Timers;
 use crate::session::client::Client;
+use crate::session::connections::ConnectionKey;
 use crate::session::connections::settings::{Changes, NAMES_MAX, check_parameters, custom_settings, set_sql};
-use crate::session::connections::{ConnectionKey, RunOn};
 use crate::shards::connection::Result;
 use crate::shards::pool::SettingValues as Values;
 
@@ -24,7 +24,7 @@ impl Transaction {
     ) -> Result<String> {
         self.connections.settings.note_change();
         let connection = match &self.open {
-            None => self.connections.connection(self.context.any_shard(), RunOn::ReplicaAllowed).await?,
+            None => self.connections.any().await?,
             Some(_) if statement.text.to_ascii_lowercase().contains("transaction") => {
                 self.for_options().await?
             }

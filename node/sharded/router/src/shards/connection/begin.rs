@@ -5,10 +5,9 @@
 
 use std::io;
 
-use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Bind, Field, SqlState, code_of, field_of};
 
-use super::{QueryError, ServerConnection};
+use super::{QueryError, ServerConnection, put_step};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Begin {
@@ -19,9 +18,7 @@ pub(super) enum Begin {
 impl ServerConnection {
     /// The connection must not be busy.
     pub(crate) fn queue_begin(&mut self, sql: &str) -> io::Result<()> {
-        frontend::parse("", sql, [], &mut self.queued)?;
-        Bind::default().write(&mut self.queued, "");
-        frontend::execute("", 0, &mut self.queued)?;
+        put_step(sql, &[], &Bind::default(), &mut self.queued)?;
         (self.begin, self.in_transaction) = (Some(Begin::Queued), true);
         Ok(())
     }

@@ -55,30 +55,18 @@ impl ServerConnection {
 
     /// Before the next request: locks the tables of `sql` as that statement would, and then compares the version.
     ///
-    /// This ends with Sync, so the next request would run even if a queued BEGIN has failed. It must change nothing.
-    pub(crate) fn queue_check(&mut self, sql: &str, types: Vec<u32>, version: u64) -> io::Result<()> {
-        self.queue_parse_and_check(sql, types, CatalogCheck { version, stops: false })?;
-        frontend::sync(&mut self.queued);
-        self.unread += 1;
-        Ok(())
-    }
-
-    /// Like [`Self::queue_check`], but it becomes the start of the next request, and a newer version stops that.
-    pub(crate) fn queue_stopping_check(
-        &mut self,
-        sql: &str,
-        types: Vec<u32>,
-        version: u64,
-    ) -> io::Result<()> {
-        self.queue_parse_and_check(sql, types, CatalogCheck { version, stops: true })
-    }
-
-    fn queue_parse_and_check(&mut self, sql: &str, types: Vec<u32>, check: CatalogCheck) -> io::Result<()> {
+    /// A check that stops becomes the start of the next request. The other kind ends with Sync, so the next request would
+    /// run even if a queued BEGIN has failed. That request must change nothing.
+    pub(crate) fn queue_check(&mut self, sql: &str, types: Vec<u32>, check: CatalogCheck) -> io::Result<()> {
         let mut request = BytesMut::new();
         frontend::parse("", sql, types, &mut request)?;
         self.put_check(check, &mut request)?;
-
         self.queued.extend_from_slice(&request);
+
+        if !check.stops {
+            frontend::sync(&mut self.queued);
+            self.unread += 1;
+        }
         Ok(())
     }
 

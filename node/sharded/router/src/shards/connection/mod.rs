@@ -29,7 +29,7 @@ pub(crate) use incoming::Incoming;
 use lease::LeaseCheck;
 pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
-use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, field_of};
+use quartet_pgwire::{Backend, Bind, Field, Frame, Reader, Subject, TransactionStatus, field_of};
 use quartet_security::WriteHalf;
 pub(crate) use table_locks::{end_try, lock_on_each};
 use tokio::io::AsyncWriteExt;
@@ -357,7 +357,7 @@ impl ServerConnection {
 
     /// The first column of the last row. Empty if there is none.
     pub(crate) async fn value(&mut self, sql: &str) -> Result<String> {
-        self.query(sql).await.map(last_value)
+        Ok(self.query(sql).await?.pop().and_then(|row| row.into_iter().next()).unwrap_or_default())
     }
 
     /// Returns the command tag.
@@ -411,8 +411,11 @@ pub(crate) async fn write_flushed(writer: &mut WriteHalf, bytes: &[u8]) -> io::R
     writer.flush().await
 }
 
-fn last_value(mut rows: Vec<Vec<String>>) -> String {
-    rows.pop().and_then(|row| row.into_iter().next()).unwrap_or_default()
+/// Adds the messages that run a statement once.
+pub(crate) fn put_step(sql: &str, types: &[u32], bind: &Bind, out: &mut BytesMut) -> io::Result<()> {
+    frontend::parse("", sql, types.iter().copied(), out)?;
+    bind.write(out, "");
+    frontend::execute("", 0, out)
 }
 
 async fn cancel(address: &str, (process, secret): (u32, u32)) -> io::Result<u64> {

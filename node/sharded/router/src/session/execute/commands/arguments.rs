@@ -9,7 +9,6 @@ use crate::session::execute::request::prepared::Prepared;
 use crate::session::execute::request::response::{BUFFER_LIMIT, Request, buffer};
 use crate::session::execute::request::{Execution, Planned, Requester};
 use crate::session::execute::routing::Executor;
-use crate::session::execute::strategies::one_shard::on_one_shard;
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
 use crate::shards::connection::Result;
@@ -37,13 +36,8 @@ impl Executor<'_> {
         self.requester.transaction.note_effects(&[home], inner, execution.bind, &catalog, plan.effects);
 
         self.requester.instance(home)?.prepare_as(name, &inner.text, prepared.types()).await?;
-        let tag = on_one_shard(
-            &mut self.requester,
-            &mut self.output,
-            Planned { execution: execution.of_command(), catalog: &catalog, plan: &plan },
-            0,
-        )
-        .await;
+        let planned = Planned { execution: execution.of_command(), catalog: &catalog, plan: &plan };
+        let tag = self.on_shard(planned, 0).await;
         self.requester.instance(home)?.close_named(name);
         tag
     }
@@ -89,7 +83,7 @@ pub(crate) async fn arguments(
     instance.send(&out).await?;
     instance.prepared.insert(ARGUMENTS);
     let (sql, bind) = (format!("EXECUTE {name} ({list})"), Bind::default().with_results(vec![1]));
-    Request { number: None, sql: &sql, types: &[], bind: &bind }.send(instance, &oids, false).await?;
+    Request { number: None, sql: &sql, types: &[], bind: &bind }.send(instance, &oids).await?;
     let mut response = buffer(&mut requester.client.out, instance, &oids, &mut BUFFER_LIMIT.clone()).await?;
     Ok(Reader::new(response.rows.pop().unwrap_or_default()).list(Reader::value)?)
 }

@@ -1,7 +1,6 @@
 //! `pg_cancel_backend` with the process number that a client has got at its login. Only routers know those.
 
-use bytes::Bytes;
-use quartet_pgwire::{Backend, SqlError, SqlState, put_list, put_value};
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::Parameters;
 
 use crate::control::interrupts::{LOWEST_PROCESS, Verdict};
@@ -34,10 +33,7 @@ pub(crate) async fn cancel(
             requester.describe_to_client(execution).await?;
 
             let is_binary = execution.bind.results.first() == Some(&1);
-            let yes = Bytes::from_static(if is_binary { b"\x01" } else { b"t" });
-            Backend::DataRow.write_with(&mut requester.client.out, |out| {
-                put_list(out, &[yes], |out, value| put_value(out, Some(value)));
-            });
+            requester.client.send_value(if is_binary { "\x01" } else { "t" });
             Ok(Some("SELECT 1".into()))
         }
     }

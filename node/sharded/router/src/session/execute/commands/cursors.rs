@@ -12,7 +12,7 @@ use quartet_plan::{Action, Outline, read_part};
 use crate::session::execute::output::{Declaration, Output};
 use crate::session::execute::request::prepared::Prepared;
 use crate::session::execute::request::response::{
-    Describe, Request, put_columns, relay, rows_of, without_position,
+    Describe, Request, Until, put_columns, relay, rows_of, without_position,
 };
 use crate::session::execute::request::{Execution, Requester};
 use crate::session::execute::routing::Executor;
@@ -79,7 +79,7 @@ impl Executor<'_> {
 
         let start = format!("{} ", start.unwrap_or_default());
         self.output = Output::Cursor(Box::new(Declaration { start, cursor }));
-        let inner = Execution { prepared: &prepared, statement, describe: Describe::Nothing, ..execution };
+        let inner = Execution::inner(&prepared, statement, execution.bind);
         let opened = Box::pin(self.query(inner)).await.map_err(without_position);
         if let Output::Cursor(declaration) = std::mem::take(&mut self.output)
             && opened.is_ok()
@@ -133,14 +133,13 @@ async fn fetch_at(
 ) -> Result<String> {
     let connection = requester.cursor_connection(cursor, shard).await?;
     let catalog = requester.catalog().await?;
-    let oids = requester.context.oids(&catalog, connection.shard).await?;
+    let oids = requester.send(&catalog, connection, request).await?;
     let instance = requester.transaction.connections.get(connection)?;
-    request.send(instance, &oids, false).await?;
 
     if cursor.reads_catalog {
         requester.client.begin_filter(Filter::Definitions);
     }
-    let tag = relay(requester.client, instance, &oids, None, describe).await;
+    let tag = relay(Until::EndOfResponse, requester.client, instance, &oids, None, describe).await;
     requester.client.end_filter();
     let tag = tag?;
     requester.transaction.share_settings_of_code(requester.client, connection).await?;

@@ -10,7 +10,7 @@ use super::maintain::{check_indexes, invalid_indexes, maintain};
 use crate::schema::guard::{self, Definition, Effort};
 use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::request::prepared::Prepared;
-use crate::session::execute::request::response::{Describe, rows_of, without_position};
+use crate::session::execute::request::response::{rows_of, without_position};
 use crate::session::execute::request::{Execution, Requester};
 use crate::session::execute::routing::Executor;
 use crate::session::execute::routing::ddl_in_code::{BEGIN_SCOPE, END_SCOPE, LOCK_DEFINITIONS, REPEATED};
@@ -181,12 +181,8 @@ impl Executor<'_> {
 
         self.command(&create, Command::Definition).await?;
         let prepared = Prepared::new(Some(insert.clone()), Vec::new(), false);
-        let execution = Execution {
-            prepared: &prepared,
-            statement: &insert,
-            bind: &Bind::default(),
-            describe: Describe::Nothing,
-        };
+        let bind = Bind::default();
+        let execution = Execution::inner(&prepared, &insert, &bind);
         Ok(format!("SELECT {}", rows_of(&self.query(execution).await?)))
     }
 }

@@ -22,7 +22,7 @@ use self::sources::{Arrived, can_read_twice, uses_of_definitions};
 use super::output::Output;
 use super::output::parts::{is_in_parts, open_parts};
 use super::request::attempt::may_lock_targets;
-use super::request::response::{Describe, Request, relay};
+use super::request::response::{Describe, Request};
 use super::request::{Execution, Planned, Requester};
 use crate::control::interrupts::Interrupt;
 use crate::session::connections::ConnectionKey;
@@ -88,9 +88,8 @@ impl<'fetch, 'session> Fetcher<'fetch, 'session> {
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             open_parts(self.requester, Planned { execution, ..planned }, filled.request(), home).await
         } else {
-            let instance = self.requester.transaction.connections.get(home[0])?;
-            filled.request().send(instance, &Oids::default(), false).await?;
-            relay(self.requester.client, instance, &Oids::default(), None, Describe::Nothing).await
+            let oids = self.requester.send(planned.catalog, home[0], filled.request()).await?;
+            self.requester.relay_rows(home[0], &oids).await
         }
         .map_err(not_rewritable)?;
 
@@ -138,9 +137,7 @@ impl<'fetch, 'session> Fetcher<'fetch, 'session> {
         let restore = avoid_loops(self.requester, planned, filled, home).await?;
         let instance = self.requester.transaction.connections.get(home)?;
         let bind = filled.bind.with_results(Vec::new());
-        Request { sql: proof, bind: &bind, ..filled.request() }
-            .send(instance, &Oids::default(), false)
-            .await?;
+        Request { sql: proof, bind: &bind, ..filled.request() }.send(instance, &Oids::default()).await?;
         let (rows, _) = instance.rows().await.map_err(not_rewritable)?;
 
         if let Some(sql) = restore {

@@ -38,7 +38,7 @@ pub(crate) async fn avoid_loops(
     let instance = requester.transaction.connections.get(reader)?;
     let before = instance.query("SHOW enable_nestloop; SHOW jit; SET LOCAL jit = off").await?.concat();
     let (sql, bind) = (format!("EXPLAIN (FORMAT JSON) {}", filled.sql), filled.bind.with_results(Vec::new()));
-    Request { sql: &sql, bind: &bind, ..filled.request() }.send(instance, &Oids::default(), false).await?;
+    Request { sql: &sql, bind: &bind, ..filled.request() }.send(instance, &Oids::default()).await?;
     let plan = instance.rows().await.map_err(not_rewritable)?.0.concat().concat();
     let is_safe = |plan: Value| !any_node(&plan[0]["Plan"], &|node| is_costly_loop(node, rows.into()));
     if !serde_json::from_str(&plan).is_ok_and(is_safe) {

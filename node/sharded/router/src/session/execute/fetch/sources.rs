@@ -78,6 +78,12 @@ impl<'a> Reading<'a> {
         (0..self.arrived.len()).filter(|at| !self.fetching.plan.sources[*at].is_in_place).collect()
     }
 
+    /// The connections that have rows of the sources, and the query for each.
+    fn queries(&self, sources: &[usize]) -> (Vec<ConnectionKey>, Vec<Filled>) {
+        let connections = self.fetching.connections.iter();
+        connections.filter_map(|connection| Some((*connection, self.query(sources, *connection)?))).unzip()
+    }
+
     /// The query for those of the sources that have rows on this connection.
     fn query(&self, sources: &[usize], connection: ConnectionKey) -> Option<Filled> {
         let Fetching { plan, connections, types, planned, .. } = self.fetching;
@@ -123,10 +129,7 @@ impl Fetcher<'_, '_> {
     async fn try_restrictions<'a>(&mut self, whole: &Reading<'a>) -> Result<Option<Reading<'a>>> {
         let Fetching { planned, connections, .. } = *whole.fetching;
         if self.locks == TableLocks::NotTaken {
-            let (readers, queries): (Vec<ConnectionKey>, Vec<Filled>) = connections
-                .iter()
-                .filter_map(|connection| Some((*connection, whole.query(&whole.needed(), *connection)?)))
-                .unzip();
+            let (readers, queries) = whole.queries(&whole.needed());
             let requests: Vec<_> = queries.iter().map(Filled::request).collect();
             self.requester
                 .parse_together(Spread::new(planned.catalog, &requests, &readers))
@@ -249,12 +252,9 @@ impl Fetcher<'_, '_> {
         sources: &[usize],
         together: bool,
     ) -> Result<Portal> {
-        let Fetching { planned, connections, .. } = reading.fetching;
+        let planned = reading.fetching.planned;
         let bind = in_portal(Bind::default());
-        let (open, mut queries): (Vec<ConnectionKey>, Vec<Filled>) = connections
-            .iter()
-            .filter_map(|connection| Some((*connection, reading.query(sources, *connection)?)))
-            .unzip();
+        let (open, mut queries) = reading.queries(sources);
         // Statistics have no snapshot, and must be readable while a commit hangs.
         let together = together && !planned.execution.statement.scan.relations.is_empty();
 
@@ -267,7 +267,7 @@ impl Fetcher<'_, '_> {
             }
             if !together {
                 instance.forget_old_plans(planned.catalog.snapshot.fingerprint);
-                query.request().send(instance, &oids, false).await?;
+                query.request().send(instance, &oids).await?;
             }
         }
 
@@ -304,14 +304,8 @@ impl Fetcher<'_, '_> {
                 moved += 1;
                 arrived.spool.push(oids.record(row)?)
             };
-            if !read_rows(
-                &mut self.requester.client.out,
-                self.requester.transaction.connections.get(connection)?,
-                name,
-                add,
-            )
-            .await?
-            {
+            let instance = self.requester.transaction.connections.get(connection)?;
+            if !read_rows(&mut self.requester.client.out, instance, name, add).await? {
                 portal.open.retain(|other| *other != connection);
             }
         }

@@ -105,9 +105,9 @@ impl Spool {
                 let oids = requester.context.oids(catalog, reader.shard).await?;
                 let instance = requester.transaction.connections.get(*reader)?;
                 instance.close_portal_after(&cursor);
-                request.send(instance, &oids, false).await?;
+                request.send(instance, &oids).await?;
                 Request { sql: &declare, bind: &Bind::default().and(vec![None]), ..request }
-                    .send(instance, &oids, false)
+                    .send(instance, &oids)
                     .await?;
                 instance.query(&format!("MOVE ALL {cursor}; CLOSE {source}")).await?;
             }

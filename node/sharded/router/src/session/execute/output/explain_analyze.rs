@@ -95,10 +95,8 @@ impl Analysis {
         request: Request<'_>,
     ) -> Result<Buffered> {
         let sql = [&self.command, request.sql].concat();
-        let oids = requester.context.oids(catalog, connection.shard).await?;
-        let instance = requester.transaction.connections.get(connection)?;
-        Request { sql: &sql, ..request }.send(instance, &oids, false).await?;
-        buffer(&mut BytesMut::new(), instance, &oids, &mut BUFFER_LIMIT.clone()).await
+        let oids = requester.send(catalog, connection, Request { sql: &sql, ..request }).await?;
+        buffer(&mut BytesMut::new(), requester.instance(connection)?, &oids, &mut BUFFER_LIMIT.clone()).await
     }
 }
 

@@ -58,17 +58,16 @@ impl Declaration {
         let bind = query.bind.with_results(Vec::new());
         let locking =
             if connections.len() > 1 { Request { number: None, bind: &bind, ..query } } else { request };
-        let router = requester.context.router.clone();
         let requests = vec![locking; connections.len()];
         let (gate, oids) =
-            requester.bind_and_close_gate(&router, Spread::new(catalog, &requests, connections)).await?;
+            requester.bind_and_close_gate(Spread::new(catalog, &requests, connections)).await?;
         // Only a cursor on one shard has its check here, and it needs no gate.
         requester.stop_if_outdated()?;
 
         let mut instances = requester.transaction.connections.several(connections);
         let opens = instances.iter_mut().zip(&oids).map(async |(instance, oids)| {
             if connections.len() > 1 {
-                request.send(instance, oids, false).await?;
+                request.send(instance, oids).await?;
             } else {
                 Request::execute(instance).await?;
             }

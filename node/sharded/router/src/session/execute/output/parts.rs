@@ -9,7 +9,7 @@ use quartet_pgwire::{Backend, Delivery, Subject};
 
 use crate::session::connections::ConnectionKey;
 use crate::session::execute::request::consistent_snapshot::Spread;
-use crate::session::execute::request::response::{Request, relay};
+use crate::session::execute::request::response::{Request, Until, relay};
 use crate::session::execute::request::{Planned, Requester, ShardPortal};
 use crate::session::transaction::participants::Needs;
 use crate::shards::connection::Result;
@@ -43,10 +43,11 @@ pub(crate) async fn open_parts(
     }
 
     if let [ShardPortal { connection, oids, .. }] = &portals[..] {
+        let describe = planned.execution.describe;
         let check = requester.check_in_request(planned, *connection);
         let instance = requester.transaction.connections.get(*connection)?;
-        request.send_checked(instance, oids, false, check, planned.execution.describe).await?;
-        relay(requester.client, instance, oids, request.number, planned.execution.describe).await?;
+        request.send_checked(instance, oids, false, check, describe).await?;
+        relay(Until::EndOfResponse, requester.client, instance, oids, request.number, describe).await?;
     } else {
         let requests = vec![request; connections.len()];
         requester.bind_together(Spread::new(planned.catalog, &requests, connections), false).await?;

@@ -16,7 +16,6 @@ use super::response::Request;
 use super::{Planned, Requester};
 use crate::commit::gate::Gate;
 use crate::session::connections::ConnectionKey;
-use crate::session::shared::Shared;
 use crate::shards::connection::{Result, end_try};
 
 /// One request for each connection, in the order of the shards.
@@ -39,11 +38,10 @@ impl<'a> Spread<'a> {
     }
 }
 
-impl Requester<'_> {
+impl<'a> Requester<'a> {
     /// Binds the requests. With `executes`, it also starts them, and the caller reads the responses.
     pub(crate) async fn bind_together(&mut self, spread: Spread<'_>, executes: bool) -> Result<()> {
-        let router = self.context.router.clone();
-        let (gate, _) = self.bind_and_close_gate(&router, spread).await?;
+        let (gate, _) = self.bind_and_close_gate(spread).await?;
 
         let mut outcome = Ok(());
         for instance in self.instances(spread.connections) {
@@ -55,9 +53,8 @@ impl Requester<'_> {
     }
 
     /// The caller opens the gate when the statement has its snapshots. A SELECT has them already.
-    pub(crate) async fn bind_and_close_gate<'a>(
+    pub(crate) async fn bind_and_close_gate(
         &mut self,
-        router: &'a Shared,
         spread: Spread<'_>,
     ) -> Result<(Gate<'a>, Vec<Arc<Oids>>)> {
         let context = self.context;
@@ -75,7 +72,7 @@ impl Requester<'_> {
                 oids.parameters(request.bind, request.types)?;
             }
 
-            let mut gate = Gate::connect(&router.shards, database, &targets, interrupts).await?;
+            let mut gate = Gate::connect(&context.router.shards, database, &targets, interrupts).await?;
             let (mut outcome, tried) = tokio::join!(self.begin_try(spread, &oids), gate.try_to_close());
             tried?;
             if outcome.is_ok() && !self.is_outdated(spread) {
@@ -90,7 +87,7 @@ impl Requester<'_> {
         }
 
         self.lock_in_order(spread, &oids, true).await?;
-        let gate = Gate::close(&router.shards, database, &targets, interrupts).await?;
+        let gate = Gate::close(&context.router.shards, database, &targets, interrupts).await?;
         if gate.has_shards() {
             for (connection, request) in spread.connections.iter().zip(spread.requests) {
                 self.instance(*connection)?.close_portal(request.bind.server_portal())?;

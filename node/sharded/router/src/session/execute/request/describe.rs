@@ -64,9 +64,8 @@ impl Requester<'_> {
             let distributed: Vec<_> =
                 distributed.filter(|name| catalog.schema.table(name).is_some()).collect();
             let shard = self.transaction.first_shard_with(&distributed).unwrap_or(first.shard);
-            let needs = Needs::SNAPSHOT;
-            let connections = self.transaction.enter(&[shard], RunOn::Primary, needs).await?;
-            return self.ask_at(connections[0], sql, types, catalog).await;
+            let connection = self.enter_primary(shard, Needs::SNAPSHOT).await?;
+            return self.ask_at(connection, sql, types, catalog).await;
         }
 
         let mut run_on = self.run_on(!self.transaction.is_open());

@@ -19,7 +19,7 @@ use quartet_plan::{Effects, Plan, Statement, shared_time};
 
 use self::attempt::CatalogAttempt;
 use self::prepared::Prepared;
-use self::response::Describe;
+use self::response::{Describe, Request, Until, relay};
 use crate::session::client::Client;
 use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::context::Context;
@@ -53,7 +53,12 @@ pub(crate) struct Execution<'a> {
     pub(crate) describe: Describe,
 }
 
-impl Execution<'_> {
+impl<'a> Execution<'a> {
+    /// For a statement inside of the client's, which gets no description of it.
+    pub(crate) fn inner(prepared: &'a Prepared, statement: &'a Statement, bind: &'a Bind) -> Self {
+        Self { prepared, statement, bind, describe: Describe::Nothing }
+    }
+
     /// The client already has the description of a statement without a result.
     pub(crate) fn of_command(self) -> Self {
         if self.statement.returns_result() { self } else { Self { describe: Describe::Nothing, ..self } }
@@ -93,6 +98,24 @@ impl Requester<'_> {
     /// Brings the shard's primary into the transaction, if one is open.
     pub(crate) async fn enter_primary(&mut self, shard: u16, needs: Needs) -> Result<ConnectionKey> {
         Ok(self.transaction.enter(&[shard], RunOn::Primary, needs).await?[0])
+    }
+
+    /// Sends a request with the OIDs of the connection's shard, and returns those.
+    pub(crate) async fn send(
+        &mut self,
+        catalog: &Catalog,
+        to: ConnectionKey,
+        request: Request<'_>,
+    ) -> Result<Arc<Oids>> {
+        let oids = self.context.oids(catalog, to.shard).await?;
+        request.send(self.instance(to)?, &oids).await?;
+        Ok(oids)
+    }
+
+    /// Forwards rows whose columns the client already knows, and returns the command tag.
+    pub(crate) async fn relay_rows(&mut self, from: ConnectionKey, oids: &Oids) -> Result<String> {
+        let instance = self.transaction.connections.get(from)?;
+        relay(Until::EndOfResponse, self.client, instance, oids, None, Describe::Nothing).await
     }
 
     pub(crate) fn queue_on_each(&mut self, connections: &[ConnectionKey], sql: &str) -> std::io::Result<()> {

@@ -12,7 +12,6 @@ use quartet_plan::{self as plan, Column, Parameters, Plan, Schema, Statement};
 
 use super::response::columns;
 use super::{Execution, Requester};
-use crate::session::connections::RunOn;
 use crate::shards::connection::{QueryError, Result, ServerConnection};
 
 /// Set in the numbers of statements that sessions share.
@@ -20,6 +19,7 @@ const SHARED: u64 = 1 << 63;
 
 const EQUALS: Token = Token::Ascii61;
 
+#[derive(Default)]
 pub(crate) struct Prepared {
     /// Statements with the same number are the same to PostgreSQL, in all sessions.
     pub(crate) number: u64,
@@ -58,15 +58,7 @@ impl Prepared {
     pub(crate) fn new(statement: Option<Statement>, types: Vec<u32>, named: bool) -> Arc<Self> {
         static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = if named { LAST_NUMBER.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
-        Arc::new(Self {
-            number,
-            named,
-            statement,
-            types,
-            description: Mutex::default(),
-            plan: Mutex::default(),
-            is_from_template: false,
-        })
+        Arc::new(Self { number, named, statement, types, ..Self::default() })
     }
 
     /// Its number, if no other session uses the statement that the instances have prepared.
@@ -136,12 +128,7 @@ impl Requester<'_> {
 
         let connection = match self.transaction.first_participant() {
             Some(first) => first,
-            None => {
-                self.transaction
-                    .connections
-                    .connection(self.context.any_shard(), RunOn::ReplicaAllowed)
-                    .await?
-            }
+            None => self.transaction.connections.any().await?,
         };
         match self.ask_at(connection, text, &[], &Catalog::default()).await {
             Err(QueryError::Postgres(body)) if !field_of(&body, Field::Position).is_empty() => {
@@ -163,13 +150,10 @@ impl Requester<'_> {
 
         let catalog = self.catalog().await?;
         Ok(catalog.templates.plan(&catalog.schema, text).map(|(statement, plan)| Prepared {
-            number: 0,
-            named: false,
             statement: Some(statement),
-            types: Vec::new(),
-            description: Mutex::default(),
             plan: Mutex::new(Some((catalog, Arc::new(plan)))),
             is_from_template: true,
+            ..Prepared::default()
         }))
     }
 
@@ -220,17 +204,14 @@ impl Requester<'_> {
     ) -> Result<(Arc<Catalog>, Arc<Plan>)> {
         let catalog = self.catalog().await?;
         let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(known) =
-            known.filter(|(planned_for, _)| prepared.is_from_template || Arc::ptr_eq(planned_for, &catalog))
-        {
-            let is_first = !self.transaction.has_used_shard();
-            self.transaction.connections.note_plan(statement, &known.0, &known.1, is_first);
-            return Ok(known);
-        }
-
-        let catalog = self.catalog_for(statement).await?;
-        let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
-        *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
+        let planned = match known {
+            Some(known) if prepared.is_from_template || Arc::ptr_eq(&known.0, &catalog) => known,
+            _ => {
+                let catalog = self.catalog_for(statement).await?;
+                let plan = Arc::new(plan::plan(&catalog.schema, statement)?);
+                prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).insert((catalog, plan)).clone()
+            }
+        };
 
         let is_first = !self.transaction.has_used_shard();
         self.transaction.connections.note_plan(statement, &planned.0, &planned.1, is_first);

@@ -35,17 +35,13 @@ impl Request<'_> {
         self.number.map(|number| format!("q{number}")).unwrap_or_default()
     }
 
-    /// Sends the whole request. With `durable`, the statement is its own transaction, whose commit must wait for a replica.
-    pub(crate) async fn send(
-        &self,
-        instance: &mut ServerConnection,
-        oids: &Oids,
-        durable: bool,
-    ) -> Result<()> {
-        self.send_checked(instance, oids, durable, None, Describe::All).await
+    /// Sends the whole request.
+    pub(crate) async fn send(&self, instance: &mut ServerConnection, oids: &Oids) -> Result<()> {
+        self.send_checked(instance, oids, false, None, Describe::All).await
     }
 
     /// Like [`Self::send`]. The check runs when the statement has its locks, and before it is executed.
+    /// With `durable`, the statement is its own transaction, whose commit must wait for a replica.
     pub(crate) async fn send_checked(
         &self,
         instance: &mut ServerConnection,
@@ -170,18 +166,8 @@ pub(crate) enum Until {
 }
 
 /// Forwards rows to the client, and returns the command tag.
-pub(crate) fn relay(
-    client: &mut Client,
-    instance: &mut ServerConnection,
-    oids: &Oids,
-    number: Option<u64>,
-    describe: Describe,
-) -> impl Future<Output = Result<String>> {
-    relay_until(Until::EndOfResponse, client, instance, oids, number, describe)
-}
-
-/// Like [`relay`]. If the rows have other columns than the client expects, it reads them to the end and fails.
-pub(crate) async fn relay_until(
+/// If the rows have other columns than the client expects, it reads them to the end and fails.
+pub(crate) async fn relay(
     until: Until,
     client: &mut Client,
     instance: &mut ServerConnection,

@@ -10,7 +10,6 @@ use crate::schema::guard::Definition;
 use crate::session::connections::settings::set_sql;
 use crate::session::execute::request::response::without_position;
 use crate::session::execute::request::{Planned, Requester};
-use crate::session::execute::strategies::one_shard::on_one_shard;
 use crate::session::transaction::Kind;
 use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues;
@@ -41,9 +40,8 @@ impl Executor<'_> {
     pub(super) async fn run_with_journal(&mut self, planned: Planned<'_>) -> Result<String> {
         self.requester.transaction.begin(Kind::Statement);
         let home = self.requester.transaction.enter_for_more(&[0], false).await?[0];
-        let instance = self.requester.transaction.connections.get(home)?;
-        instance.queue("SET LOCAL quartet.journal = '[]'")?;
-        let tag = on_one_shard(&mut self.requester, &mut self.output, planned, 0).await?;
+        self.requester.instance(home)?.queue("SET LOCAL quartet.journal = '[]'")?;
+        let tag = self.on_shard(planned, 0).await?;
         let instance = self.requester.transaction.connections.get(home)?;
         if !std::mem::take(&mut instance.has_defined) {
             instance.queue(CLOSE)?;

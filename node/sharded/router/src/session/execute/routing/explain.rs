@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use bytes::Bytes;
-use quartet_pgwire::{Backend, SqlError, put_list, put_value};
+use quartet_pgwire::SqlError;
 use quartet_plan::{self as plan, Action, Strategy, explained, read_one};
 
 use super::Executor;
@@ -13,8 +12,7 @@ use crate::session::execute::output::Output;
 use crate::session::execute::output::explain_analyze::{Analysis, numbers, source_line};
 use crate::session::execute::request::prepared::Prepared;
 use crate::session::execute::request::response::{Describe, without_position};
-use crate::session::execute::request::{Execution, Planned, Requester};
-use crate::session::execute::strategies::one_shard::on_one_shard;
+use crate::session::execute::request::{Execution, Planned};
 use crate::shards::connection::Result;
 
 impl Executor<'_> {
@@ -27,7 +25,7 @@ impl Executor<'_> {
     ) -> Result<String> {
         let options = plan::explain_options(planned.execution.statement);
         if matches!(strategy, None | Some(Strategy::Identical)) && !options.is_text {
-            return on_one_shard(&mut self.requester, &mut self.output, planned, shards[0]).await;
+            return self.on_shard(planned, shards[0]).await;
         }
         if strategy.is_some() && !options.is_text {
             let why = "EXPLAIN with FORMAT is not supported in a statement on multiple shards";
@@ -49,18 +47,15 @@ impl Executor<'_> {
             Some(Strategy::Broadcast) => "rows are fetched, and each shard changes its rows",
             Some(Strategy::Evaluated) => "shard 0 computes the rows, and each shard inserts its own",
         };
-        send_line(
-            &mut self.requester,
-            if how.is_empty() {
-                format!("Route: shard {list}")
-            } else {
-                format!("Route: shards {list}: {how}")
-            },
-        );
+        self.requester.client.send_value(if how.is_empty() {
+            format!("Route: shard {list}")
+        } else {
+            format!("Route: shards {list}: {how}")
+        });
 
         if let Some(lines) = analyzed {
             for line in lines {
-                send_line(&mut self.requester, line);
+                self.requester.client.send_value(line);
             }
             return Ok("EXPLAIN".into());
         }
@@ -70,32 +65,23 @@ impl Executor<'_> {
                 self.requester.trust_catalog();
             }
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
-            return on_one_shard(
-                &mut self.requester,
-                &mut self.output,
-                Planned { execution, ..planned },
-                shards[0],
-            )
-            .await;
+            return self.on_shard(Planned { execution, ..planned }, shards[0]).await;
         }
 
         let connections = self.requester.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
         let readers =
             if matches!(strategy, Some(Strategy::Broadcast)) { &connections } else { &connections[..1] };
-        let text = self.requester.with_shared_time(planned.execution.statement)(
-            planned.execution.statement.text.clone(),
-        );
+        let statement = planned.execution.statement;
+        let text = self.requester.with_shared_time(statement)(statement.text.clone());
         let plan = Fetcher::new(&mut self.requester, &mut self.output, &mut self.mode)
             .plan_fetch(planned, &text, types, &connections, readers)
             .await?
             .plan;
         for (at, source) in plan.sources.iter().enumerate() {
-            send_line(&mut self.requester, source_line(&plan, at));
+            self.requester.client.send_value(source_line(&plan, at));
             if !source.drivers().is_empty() {
-                send_line(
-                    &mut self.requester,
-                    format!("    Can be restricted by {}", numbers(&source.drivers())),
-                );
+                let drivers = numbers(&source.drivers());
+                self.requester.client.send_value(format!("    Can be restricted by {drivers}"));
             }
         }
         Ok("EXPLAIN".into())
@@ -111,7 +97,7 @@ impl Executor<'_> {
         }
         let prepared = &Prepared::new(Some(statement.clone()), types.to_vec(), false);
         let bind = &planned.execution.bind.with_results(Vec::new());
-        let execution = Execution { prepared, statement, bind, describe: Describe::Nothing };
+        let execution = Execution::inner(prepared, statement, bind);
         self.output = Output::Analysis(Box::new(Analysis::new(command)));
 
         let began = Instant::now();
@@ -124,11 +110,4 @@ impl Executor<'_> {
             Vec::new()
         })
     }
-}
-
-fn send_line(requester: &mut Requester<'_>, text: String) {
-    let values = [Bytes::from(text)];
-    Backend::DataRow.write_with(&mut requester.client.out, |out| {
-        put_list(out, &values, |out, value| put_value(out, Some(value)));
-    });
 }

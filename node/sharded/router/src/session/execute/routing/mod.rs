@@ -140,7 +140,7 @@ impl<'a> Executor<'a> {
             Route::FirstShard if keeps_journal(&self.requester, planned) => {
                 return Box::pin(self.run_with_journal(planned)).await;
             }
-            Route::FirstShard => return self.at_home(planned).await,
+            Route::FirstShard => return self.on_shard(planned, self.requester.context.home()).await,
             Route::Views => return Box::pin(self.through_views(planned)).await,
             Route::AllShards(strategy) => {
                 let shards: Vec<u16> = (0..schema.shards).collect();
@@ -157,7 +157,7 @@ impl<'a> Executor<'a> {
             [_] if statement.action == Action::Explain => {
                 Box::pin(self.explain(planned, None, &shards)).await
             }
-            [shard] => on_one_shard(&mut self.requester, &mut self.output, planned, shard).await,
+            [shard] => self.on_shard(planned, shard).await,
             _ => {
                 let strategy = plan::several(schema, statement, needs_first)?;
                 let is_split = matches!(strategy, Strategy::Split(_)) && statement.action != Action::Explain;
@@ -173,9 +173,8 @@ impl<'a> Executor<'a> {
         })
     }
 
-    async fn at_home(&mut self, planned: Planned<'_>) -> Result<String> {
-        let home = self.requester.context.home();
-        on_one_shard(&mut self.requester, &mut self.output, planned, home).await
+    pub(crate) async fn on_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String> {
+        on_one_shard(&mut self.requester, &mut self.output, planned, shard).await
     }
 
     async fn on_several_shards(
@@ -267,6 +266,6 @@ impl<'a> Executor<'a> {
     pub(crate) async fn run_at_home(&mut self, execution: Execution<'_>) -> Result<String> {
         let plan = Plan { route: Route::FirstShard, reads: false, effects: Effects::default() };
         let planned = Planned { execution, catalog: &Catalog::default(), plan: &plan };
-        self.at_home(planned).await
+        self.on_shard(planned, self.requester.context.home()).await
     }
 }

@@ -12,7 +12,7 @@ use quartet_plan::{self as plan, ShardedView, Statement};
 
 use super::Executor;
 use crate::session::execute::request::prepared::Prepared;
-use crate::session::execute::request::response::{Describe, without_position};
+use crate::session::execute::request::response::without_position;
 use crate::session::execute::request::{Execution, Planned, Requester};
 use crate::session::transaction::Kind;
 use crate::shards::connection::Result;
@@ -58,12 +58,7 @@ impl Executor<'_> {
             if queries.is_empty() {
                 let catalog = &catalog.with_schema(catalog.schema.with_views(&statement.scan, kept));
                 let prepared = Prepared::new(Some(statement.clone()), types, false);
-                let execution = Execution {
-                    prepared: &prepared,
-                    statement: &statement,
-                    describe: Describe::Nothing,
-                    ..execution
-                };
+                let execution = Execution::inner(&prepared, &statement, execution.bind);
                 let plan = match self.requester.plan_for_key(execution, &catalog.schema).await? {
                     Some(plan) => plan,
                     None => plan::plan(&catalog.schema, &statement)?,

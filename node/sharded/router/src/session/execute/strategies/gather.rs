@@ -20,8 +20,7 @@ use crate::session::execute::request::attempt::may_lock_targets;
 use crate::session::execute::request::consistent_snapshot::Spread;
 use crate::session::execute::request::prepared::Description;
 use crate::session::execute::request::response::{
-    BUFFER_LIMIT, Describe, Request, buffer, is_changed_result, is_refusal, is_undefined, relay, rows_of,
-    without_position,
+    BUFFER_LIMIT, Request, buffer, is_changed_result, is_refusal, is_undefined, rows_of, without_position,
 };
 use crate::session::execute::request::{Execution, Planned, Requester};
 use crate::session::transaction::Kind;
@@ -44,11 +43,15 @@ pub(crate) async fn gather(
     let mark = requester.client.mark();
     let mut run_on = requester.run_on(planned.plan.reads);
 
-    check_cursor_on_statistics(output, planned, strategy)?;
+    let statement = planned.execution.statement;
+    if output.cursor().is_some() && matches!(strategy, Strategy::Rows) && statement.reads_statistics() {
+        let why = "a cursor cannot call this function for quartet.activity or quartet.tables";
+        return Err(SqlError::unsupported(why, "Run the query without a cursor.").into());
+    }
     if must_fetch_instead(output, planned, strategy, &description) {
         strategy = &Strategy::Fetched;
     }
-    if planned.execution.statement.adds_data() {
+    if statement.adds_data() {
         requester.context.check_space(&[0])?;
     }
 
@@ -148,21 +151,6 @@ async fn gather_once(
     Ok(tag)
 }
 
-fn check_cursor_on_statistics(
-    output: &Output,
-    planned: Planned<'_>,
-    strategy: &Strategy,
-) -> Result<(), SqlError> {
-    if output.cursor().is_some()
-        && matches!(strategy, Strategy::Rows)
-        && planned.execution.statement.reads_statistics()
-    {
-        let why = "a cursor cannot call this function for quartet.activity or quartet.tables";
-        return Err(SqlError::unsupported(why, "Run the query without a cursor."));
-    }
-    Ok(())
-}
-
 /// A merge moves each column in an array, and a cursor over several shards cannot scroll.
 fn must_fetch_instead(
     output: &Output,
@@ -254,8 +242,7 @@ async fn stream(
     for connection in connections {
         take_turn(requester, planned, *connection).await?;
         let oids = requester.context.oids(planned.catalog, connection.shard).await?;
-        let instance = requester.transaction.connections.get(*connection)?;
-        count += rows_of(&relay(requester.client, instance, &oids, None, Describe::Nothing).await?);
+        count += rows_of(&requester.relay_rows(*connection, &oids).await?);
     }
     Ok(format!("SELECT {count}"))
 }
@@ -277,10 +264,8 @@ async fn one_by_one(
             output.count_moved(rows);
             continue;
         }
-        let oids = requester.context.oids(planned.catalog, connection.shard).await?;
-        let instance = requester.transaction.connections.get(*connection)?;
-        request.send(instance, &oids, false).await?;
-        count += rows_of(&relay(requester.client, instance, &oids, None, Describe::Nothing).await?);
+        let oids = requester.send(planned.catalog, *connection, request).await?;
+        count += rows_of(&requester.relay_rows(*connection, &oids).await?);
     }
 
     set_reporting(requester, planned, connections, false)?;
@@ -352,7 +337,7 @@ async fn merge_rows(
     }
 
     let instance = requester.transaction.connections.get(*connection)?;
-    request.send(instance, &oids, false).await?;
+    request.send(instance, &oids).await?;
     space_left = BUFFER_LIMIT;
     let combined = buffer(&mut requester.client.out, instance, &oids, &mut space_left).await?;
     check_column_types(&combined.columns, description)?;

@@ -194,7 +194,7 @@ async fn start_query(
 
     let instance = requester.transaction.connections.get(connections[0])?;
     // The request for the first rows reads the response.
-    filled.request().send(instance, &Oids::default(), false).await?;
+    filled.request().send(instance, &Oids::default()).await?;
     restore.iter().try_for_each(|sql| instance.queue(sql))?;
     Ok((filled, connections[0], plan.effects))
 }

@@ -6,7 +6,7 @@ use quartet_pgwire::{SqlState, code_of};
 use quartet_plan::Lookup;
 
 use crate::session::connections::ConnectionKey;
-use crate::session::execute::request::response::{Request, is_undefined, relay};
+use crate::session::execute::request::response::{Request, Until, is_undefined, relay};
 use crate::session::execute::request::{Planned, Requester};
 use crate::shards::connection::{QueryError, Result};
 
@@ -26,14 +26,15 @@ pub(super) async fn look_up(
     ));
 
     let oids = requester.context.oids(planned.catalog, connection.shard).await?;
+    let describe = planned.execution.describe;
     let mark = requester.client.mark();
     let check = requester.check_in_request(planned, connection);
     let instance = requester.transaction.connections.get(connection)?;
     Request { number: Some(number), sql, types, bind }
-        .send_checked(instance, &oids, false, check, planned.execution.describe)
+        .send_checked(instance, &oids, false, check, describe)
         .await?;
 
-    match relay(requester.client, instance, &oids, Some(number), planned.execution.describe).await {
+    match relay(Until::EndOfResponse, requester.client, instance, &oids, Some(number), describe).await {
         Err(error) if depends_on_text(&error) && requester.client.withdraw(mark) => {
             instance.close(number);
             Ok(None)

@@ -78,19 +78,18 @@ pub(crate) async fn insert_locally(
     sql: &str,
     shards: &[u16],
 ) -> Result<String> {
-    let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
+    let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
     let types = &requester.describe_to_client(planned.execution).await?.parameters;
     requester.context.check_space(shards)?;
     requester.transaction.begin(Kind::Statement);
 
     let filled = Filled::new(requester.with_shared_time(statement)(output.last_step(sql)), types, bind);
     let connections = requester.transaction.enter(shards, RunOn::Primary, planned.needs()).await?;
-    requester.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
+    requester.before_code(&connections, planned);
 
-    let router = requester.context.router.clone();
     let requests = vec![filled.request(); shards.len()];
     let (gate, oids) = requester
-        .bind_and_close_gate(&router, Spread::new(catalog, &requests, &connections))
+        .bind_and_close_gate(Spread::new(catalog, &requests, &connections))
         .await
         .map_err(without_position)?;
     let mut instances = requester.transaction.connections.several(&connections);
@@ -167,7 +166,7 @@ pub(super) async fn change(
             space_left = BUFFER_LIMIT;
         }
 
-        Request { sql: &sql, ..part.filled.request() }.send(instance, &oids, false).await?;
+        Request { sql: &sql, ..part.filled.request() }.send(instance, &oids).await?;
         let mut response =
             buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
         if let Output::Analysis(analysis) = output {
@@ -257,7 +256,7 @@ async fn start(
     request: Request<'_>,
     oids: &Oids,
 ) -> Result<Option<Buffered>> {
-    request.send(instance, oids, false).await?;
+    request.send(instance, oids).await?;
 
     let mut response = Buffered::default();
     while let Some(frame) = instance.next_message().await? {

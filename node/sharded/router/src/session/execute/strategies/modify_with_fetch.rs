@@ -19,7 +19,6 @@ use crate::session::execute::fetch::arrays::Array;
 use crate::session::execute::fetch::sources::row_hash;
 use crate::session::execute::fetch::spool::{REQUESTED_ROWS, read_rows};
 use crate::session::execute::fetch::{Fetched, Fetcher, Fetching, Filled, not_rewritable};
-use crate::session::execute::output::Output;
 use crate::session::execute::request::response::rows_of;
 use crate::session::execute::request::{Planned, Requester, may_be_avoidable};
 use crate::shards::connection::{QueryError, Result, on_each};
@@ -64,7 +63,7 @@ pub(super) async fn modify_with_fetch(
         && !fetcher.requester.transaction.has_snapshot()
         && !planned.plan.effects.changes_session()
         && !matches!(planned.plan.route, Route::AllShards(_));
-    if can_repeat && let Some(tag) = Box::pin(change_without_lock(fetcher, &mut fetching, shards)).await? {
+    if can_repeat && let Some(tag) = Box::pin(change_without_lock(fetcher, &mut fetching)).await? {
         return Ok(tag);
     }
 
@@ -78,11 +77,10 @@ pub(super) async fn modify_with_fetch(
 async fn change_without_lock(
     fetcher: &mut Fetcher<'_, '_>,
     fetching: &mut Fetching<'_>,
-    shards: &[u16],
 ) -> Result<Option<String>> {
     for _ in 0..ATTEMPTS {
         if fetching.plan.target().is_some()
-            && let Some(tag) = attempt_change(fetcher, fetching, shards).await?
+            && let Some(tag) = attempt_change(fetcher, fetching).await?
         {
             return Ok(Some(tag));
         }
@@ -90,7 +88,7 @@ async fn change_without_lock(
 
     plan_without_target(fetcher, fetching).await?;
     for _ in 0..ATTEMPTS {
-        if let Some(tag) = attempt_change(fetcher, fetching, shards).await? {
+        if let Some(tag) = attempt_change(fetcher, fetching).await? {
             return Ok(Some(tag));
         }
     }
@@ -109,7 +107,6 @@ async fn plan_without_target(fetcher: &mut Fetcher<'_, '_>, fetching: &mut Fetch
 async fn attempt_change(
     fetcher: &mut Fetcher<'_, '_>,
     fetching: &mut Fetching<'_>,
-    shards: &[u16],
 ) -> Result<Option<String>> {
     let Fetching { planned, connections, .. } = *fetching;
     on_each(&mut fetcher.requester.instances(connections), "SAVEPOINT quartet_attempt").await?;
@@ -126,7 +123,7 @@ async fn attempt_change(
     let tag = if sources.target_hash.is_some() {
         change_versions(fetcher, fetching, &sources).await?
     } else {
-        change_and_compare(fetcher, fetching, &sources, shards).await?
+        change_and_compare(fetcher, fetching, &sources).await?
     };
 
     if tag.is_none() {
@@ -142,10 +139,10 @@ async fn change_and_compare(
     fetcher: &mut Fetcher<'_, '_>,
     fetching: &mut Fetching<'_>,
     before: &Fetched,
-    shards: &[u16],
 ) -> Result<Option<String>> {
+    let shards: Vec<u16> = fetching.connections.iter().map(|connection| connection.shard).collect();
     let tag =
-        change_each(fetcher.requester, fetcher.output, fetching.planned, &before.filled, shards).await?;
+        change_each(fetcher.requester, fetcher.output, fetching.planned, &before.filled, &shards).await?;
 
     let mark = fetcher.requester.client.mark();
     plan_without_target(fetcher, fetching).await?;
@@ -165,17 +162,16 @@ async fn change_versions(
     // The plan of EXPLAIN ANALYZE counts only rows that are returned.
     let confined = target.confine(sql, types.len() + 1, fetcher.output.is_analysis());
 
-    let (sql, versions) =
-        match (confined, read_versions(fetcher.requester, fetcher.output, fetching, target).await) {
-            (_, Err(error)) if !may_be_avoidable(&error) => return Err(error),
-            (Ok(sql), Ok((versions, hash))) if Some(hash) == sources.target_hash => (sql, versions),
-            (Ok(_), Ok(_)) => return Ok(None),
-            // For example, the user may not read system columns.
-            _ => {
-                fetcher.requester.roll_back_to("quartet_attempt", fetching.connections).await?;
-                return plan_without_target(fetcher, fetching).await.map(|()| None);
-            }
-        };
+    let (sql, versions) = match (confined, read_versions(fetcher, fetching, target).await) {
+        (_, Err(error)) if !may_be_avoidable(&error) => return Err(error),
+        (Ok(sql), Ok((versions, hash))) if Some(hash) == sources.target_hash => (sql, versions),
+        (Ok(_), Ok(_)) => return Ok(None),
+        // For example, the user may not read system columns.
+        _ => {
+            fetcher.requester.roll_back_to("quartet_attempt", fetching.connections).await?;
+            return plan_without_target(fetcher, fetching).await.map(|()| None);
+        }
+    };
 
     let confined = Filled { sql, ..sources.filled.clone() };
     let part = |own: &Versions| Part {
@@ -196,8 +192,7 @@ async fn change_versions(
 
 /// Returns the versions of at least one shard, and of all that have some. Also returns the hash of their rows.
 async fn read_versions(
-    requester: &mut Requester<'_>,
-    output: &mut Output,
+    Fetcher { requester, output, .. }: &mut Fetcher<'_, '_>,
     fetching: &Fetching<'_>,
     target: Target<'_>,
 ) -> Result<(Vec<Versions>, u64)> {
@@ -206,7 +201,7 @@ async fn read_versions(
     let sql = format!("{} LIMIT {REQUESTED_ROWS}", target.versions());
     let query = Filled::new(sql, types, &planned.execution.bind.with_results(vec![1]));
     for connection in connections {
-        send_filled(requester, planned, &query, *connection).await?;
+        requester.send(planned.catalog, *connection, query.request()).await?;
     }
 
     let mut all = Vec::new();
@@ -240,7 +235,7 @@ async fn count_current(
     let sql = target.count_current(types.len() + 1);
     let query = Filled::new(sql, types, &planned.execution.bind.with_results(Vec::new()));
     for own in versions {
-        send_filled(requester, planned, &own.add_to(query.clone()), own.connection).await?;
+        requester.send(planned.catalog, own.connection, own.add_to(query.clone()).request()).await?;
     }
 
     let mut count = 0;
@@ -249,14 +244,4 @@ async fn count_current(
         count += rows_of(&rows.concat().concat());
     }
     Ok(count)
-}
-
-async fn send_filled(
-    requester: &mut Requester<'_>,
-    planned: Planned<'_>,
-    query: &Filled,
-    connection: ConnectionKey,
-) -> Result<()> {
-    let oids = requester.context.oids(planned.catalog, connection.shard).await?;
-    query.request().send(requester.instance(connection)?, &oids, false).await
 }

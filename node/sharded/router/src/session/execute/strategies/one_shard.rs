@@ -13,7 +13,7 @@ use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::output::Output;
 use crate::session::execute::output::parts::{is_in_parts, open_parts};
 use crate::session::execute::request::response::{
-    self, Describe, Request, is_changed_result, may_be_from_delay, relay, without_position,
+    self, Describe, Request, Until, is_changed_result, may_be_from_delay, relay, without_position,
 };
 use crate::session::execute::request::{Execution, Planned, Requester, WRITE_WAL, may_commit};
 use crate::session::transaction::Kind;
@@ -133,7 +133,7 @@ pub(super) async fn run_at(
     }
     request.send_checked(instance, &oids, commits && is_sync(instance), check, describe).await?;
 
-    let mut tag = relay(requester.client, instance, &oids, number, describe).await;
+    let mut tag = relay(Until::EndOfResponse, requester.client, instance, &oids, number, describe).await;
     response::note_tag(instance, catalog, tag.as_deref().unwrap_or_default());
     if plan.effects.has_any(Effects::DYNAMIC) {
         // The code may have run DEALLOCATE ALL.

@@ -23,10 +23,10 @@ use crate::session::execute::fetch::spool::Spool;
 use crate::session::execute::fetch::{Filled, not_rewritable};
 use crate::session::execute::output::Output;
 use crate::session::execute::request::response::{
-    Describe, Request, prepare_durable, relay, without_position,
+    Describe, Request, Until, prepare_durable, relay, without_position,
 };
 use crate::session::execute::request::{Execution, Planned, Requester, WRITE_WAL};
-use crate::shards::connection::{Result, ServerConnection};
+use crate::shards::connection::{CatalogCheck, Result, ServerConnection, put_step};
 
 /// What the query of an [`Evaluation`] calls for the defaults of sequences, and to pass on its rows.
 const DRAWING_FUNCTIONS: [&str; 5] =
@@ -103,10 +103,11 @@ pub(crate) async fn insert_drawn_row(
     let statements = OneRow::new(planned, &evaluation, types.len())?.filter(|it| !it.parsed.scan.timed);
     let Some(OneRow { query, effects, insert, .. }) = statements else { return Ok(None) };
     let Some(check) = requester.check_in_request(planned, ConnectionKey::primary(0)) else { return Ok(None) };
+    let check = CatalogCheck { stops: true, ..check };
     requester.describe_to_client(planned.execution).await?;
 
     let query = Request { number: None, sql: &query, types: &types, bind: &bind.with_results(vec![1]) };
-    let drawn = draw(requester, planned, query, effects.has_any(Effects::SEQUENCE), check.version).await?;
+    let drawn = draw(requester, planned, query, effects.has_any(Effects::SEQUENCE), check).await?;
 
     // Without a place, the constraint of shard 0 rejects the row.
     let place = evaluation.table.place(drawn.as_ref().and_then(Drawn::key));
@@ -118,7 +119,7 @@ pub(crate) async fn insert_drawn_row(
     spool.fill(&mut filled);
 
     let shard = place.as_ref().map_or(0, |shard| *shard);
-    match (commit_row(requester, planned, shard, filled.request(), check.version).await, place) {
+    match (commit_row(requester, planned, shard, filled.request(), check).await, place) {
         (Err(error), Err(homeless)) if guard::is_violation(&error) => Err(homeless.into()),
         (tag, _) => tag.map(Some),
     }
@@ -130,17 +131,16 @@ async fn draw(
     planned: Planned<'_>,
     query: Request<'_>,
     uses_sequence: bool,
-    version: u64,
+    check: CatalogCheck,
 ) -> Result<Option<Drawn>> {
-    let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
     let home = requester.enter_primary(0, planned.needs()).await?;
     let instance = requester.transaction.connections.get(home)?;
     instance.skip_responses().await?;
     instance.queue_begin("BEGIN")?;
-    requester.transaction.before_code(&[home], statement, bind, catalog, plan.effects);
+    requester.before_code(&[home], planned);
 
     let instance = requester.transaction.connections.get(home)?;
-    instance.queue_stopping_check(&statement.text, query.types.to_vec(), version)?;
+    instance.queue_check(&planned.execution.statement.text, query.types.to_vec(), check)?;
     let mut request = BytesMut::new();
     if uses_sequence {
         put_step(WRITE_WAL, &[], &Bind::default(), &mut request)?;
@@ -170,12 +170,12 @@ async fn commit_row(
     planned: Planned<'_>,
     shard: u16,
     insert: Request<'_>,
-    version: u64,
+    check: CatalogCheck,
 ) -> Result<String> {
-    let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+    let Planned { execution: Execution { prepared, statement, .. }, catalog, .. } = planned;
     requester.context.check_space(&[shard])?;
     let connection = requester.enter_primary(shard, planned.needs()).await?;
-    requester.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
+    requester.before_code(&[connection], planned);
     let oids = requester.context.oids(catalog, shard).await?;
     let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
 
@@ -186,10 +186,10 @@ async fn commit_row(
     }
     // Nothing can fail between the check and the request that it belongs to.
     oids.parameters(insert.bind, insert.types)?;
-    instance.queue_stopping_check(&statement.text, types, version)?;
-    insert.send(instance, &oids, durable).await?;
+    instance.queue_check(&statement.text, types, check)?;
+    insert.send_checked(instance, &oids, durable, None, Describe::All).await?;
 
-    let tag = relay(requester.client, instance, &oids, None, Describe::Nothing).await;
+    let tag = relay(Until::EndOfResponse, requester.client, instance, &oids, None, Describe::Nothing).await;
     let tag = confirmed(instance, tag).await.map_err(without_position)?;
     requester.transaction.connections.record_positions(&[connection]).await;
     Ok(tag)
@@ -221,12 +221,6 @@ pub(crate) fn only_draws(catalog: &Catalog, query: &Statement) -> bool {
 
 pub(crate) fn returned_set() -> SqlError {
     SqlError::unsupported("VALUES has returned a set", "Use INSERT with SELECT.")
-}
-
-fn put_step(sql: &str, types: &[u32], bind: &Bind, out: &mut BytesMut) -> std::io::Result<()> {
-    frontend::parse("", sql, types.iter().copied(), out)?;
-    bind.write(out, "");
-    frontend::execute("", 0, out)
 }
 
 async fn read_drawn(notices: &mut BytesMut, instance: &mut ServerConnection) -> Result<Option<Drawn>> {

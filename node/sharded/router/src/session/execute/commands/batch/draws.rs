@@ -21,7 +21,7 @@ use crate::session::execute::fetch::{Filled, not_rewritable};
 use crate::session::execute::request::response::{BUFFER_LIMIT, Request, too_large};
 use crate::session::execute::request::{Execution, Planned, Requester, may_be_avoidable};
 use crate::session::execute::strategies::serial_insert::{Drawn, OneRow, has_no_other_effects, returned_set};
-use crate::shards::connection::{QueryError, Result, ServerConnection};
+use crate::shards::connection::{CatalogCheck, QueryError, Result, ServerConnection};
 
 /// After an error in computing a row, shard 0 returns to it. The rows before that one must still get their answers.
 const SAVEPOINT: &str = "quartet_draws";
@@ -143,7 +143,7 @@ async fn is_catalog_current(requester: &mut Requester<'_>, planned: Planned<'_>)
     let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
 
     let instance = requester.transaction.connections.get(connection)?;
-    instance.queue_check(&statement.text, types, version)?;
+    instance.queue_check(&statement.text, types, CatalogCheck { version, stops: false })?;
     let checked = instance.skip_responses().await;
     let is_current = instance.newer_version.take().is_none();
     checked.map(|()| is_current)
@@ -201,11 +201,11 @@ async fn insert_run(
     run: &[Row<'_>],
     started: &mut usize,
 ) -> Result<String> {
-    let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
+    let Planned { execution: Execution { statement, .. }, catalog, .. } = planned;
     let shard = run.first().map_or(0, Row::shard);
     requester.context.check_space(&[shard])?;
     let connection = requester.enter_primary(shard, planned.needs()).await?;
-    requester.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
+    requester.before_code(&[connection], planned);
     let oids = requester.context.oids(catalog, shard).await?;
     let sql = requester.with_shared_time(statement)(draws.statements.insert.clone());
 

@@ -16,14 +16,14 @@ use pg_query::NodeEnum;
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Bind};
 use quartet_plan::catalog::{Catalog, Oids};
-use quartet_plan::{Action, Effects, Parameters, Plan, Route, Statement, only_reads, shared_time};
+use quartet_plan::{Action, Effects, Parameters, Plan, Route, only_reads, shared_time};
 
 use self::draws::{Draws, run_draws};
 use crate::schema::guard;
 use crate::session::connections::ConnectionKey;
 use crate::session::execute::request::prepared::Prepared;
 use crate::session::execute::request::response::{
-    Describe, Request, Until, note_tag, relay_until, without_position,
+    Describe, Request, Until, note_tag, relay, without_position,
 };
 use crate::session::execute::request::{Execution, Planned, Requester, lacks_types};
 use crate::session::execute::routing::now::says_now;
@@ -165,7 +165,7 @@ async fn relay_batch(
 
         *started += 1;
         let until = if at + 1 < sent.len() { Until::EndOfStatement } else { Until::EndOfResponse };
-        done = relay_until(until, requester.client, instance, oids, number, call.describe).await;
+        done = relay(until, requester.client, instance, oids, number, call.describe).await;
         done = done.map_err(|error| if is_rewritten { without_position(error) } else { error });
         note_tag(instance, catalog, done.as_deref().unwrap_or_default());
     }
@@ -186,8 +186,8 @@ async fn send_batch<'a>(
     let mut sent = Vec::new();
 
     for (planned, call) in all.iter().zip(calls) {
-        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
-        requester.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
+        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, .. } = planned;
+        requester.before_code(&[connection], *planned);
 
         let needs_shared_time = statement.scan.timed && !has_own_time;
         let rewritten = if needs_shared_time { shared_time(&statement.text, None) } else { None };
@@ -251,7 +251,8 @@ fn only_shard(requester: &mut Requester<'_>, planned: Planned<'_>) -> Option<u16
 
     // A change on shard 0 makes its values as safe as its rows. One for another shard alone takes no value, although
     // its table has a sequence.
-    let draws_at_most_for_own_rows = plan.effects == Effects::SEQUENCE && !is_select(statement);
+    let is_select = matches!(statement.node, NodeEnum::SelectStmt(_));
+    let draws_at_most_for_own_rows = plan.effects == Effects::SEQUENCE && !is_select;
     let has_no_effects = plan.effects == Effects::default() || draws_at_most_for_own_rows;
     let has_space = !statement.adds_data() || requester.context.check_space(&[shard]).is_ok();
 
@@ -271,8 +272,4 @@ fn only_shard(requester: &mut Requester<'_>, planned: Planned<'_>) -> Option<u16
     let has_known_columns = !prepared.has_old_description(catalog, settings);
 
     (has_no_effects && has_space && needs_no_repeat && has_known_columns).then_some(shard)
-}
-
-fn is_select(statement: &Statement) -> bool {
-    matches!(statement.node, NodeEnum::SelectStmt(_))
 }

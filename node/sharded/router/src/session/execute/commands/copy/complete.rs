@@ -146,7 +146,7 @@ async fn defaults(
     requester.secure_sequences(Effects::SEQUENCE, first)?;
     let instance = requester.transaction.connections.get(first)?;
     let oids = Oids::default();
-    Request { number: None, sql: &sql, types: &[], bind: &bind }.send(instance, &oids, false).await?;
+    Request { number: None, sql: &sql, types: &[], bind: &bind }.send(instance, &oids).await?;
     let response = buffer(&mut requester.client.out, instance, &oids, &mut BUFFER_LIMIT.clone()).await;
     Ok(response.map_err(without_position)?.rows)
 }

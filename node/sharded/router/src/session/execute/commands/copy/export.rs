@@ -11,7 +11,7 @@ use quartet_plan::{Action, Effects, Outline, Route, Statement, read_part};
 use super::{Job, announce_copy, list};
 use crate::session::connections::RunOn;
 use crate::session::execute::request::prepared::Prepared;
-use crate::session::execute::request::response::{Describe, rows_of, without_position};
+use crate::session::execute::request::response::{rows_of, without_position};
 use crate::session::execute::request::{Execution, Requester};
 use crate::session::execute::routing::Executor;
 use crate::session::filter::Filter;
@@ -25,18 +25,9 @@ impl Executor<'_> {
         let Some(table) = job.target.table.filter(|table| table.placement.sharding.is_some()) else {
             if job.target.effects.changes_session() {
                 self.requester.transaction.begin(Kind::Statement);
-                let home = self
-                    .requester
-                    .transaction
-                    .enter(&[self.requester.context.home()], RunOn::Primary, Needs::SNAPSHOT)
-                    .await?;
-                self.requester.transaction.before_code(
-                    &home,
-                    job.execution.statement,
-                    job.execution.bind,
-                    job.catalog,
-                    job.target.effects,
-                );
+                let home =
+                    self.requester.enter_primary(self.requester.context.home(), Needs::SNAPSHOT).await?;
+                job.before_code(&mut self.requester, &[home]);
             }
             return export_from_home(&mut self.requester, job.execution.statement, job.catalog.timed).await;
         };
@@ -110,8 +101,7 @@ impl Executor<'_> {
             .client
             .begin_filter(Filter::Copy(Box::new(Encoder::new(options, &columns)), start.clone()));
         let bind = Bind::default().with_results(vec![is_binary.into()]);
-        let execution =
-            Execution { prepared: &prepared, statement: &query, bind: &bind, describe: Describe::Nothing };
+        let execution = Execution::inner(&prepared, &query, &bind);
         let tag = Box::pin(self.run_query(execution)).await;
         self.requester.client.end_filter();
         let rows = rows_of(&tag.map_err(without_position)?);
@@ -130,9 +120,8 @@ pub(super) fn can_concatenate(requester: &Requester<'_>, options: &Options) -> b
 
 async fn export_from_each(requester: &mut Requester<'_>, job: Job<'_>) -> Result<String> {
     let shards: Vec<u16> = (0..job.catalog.schema.shards).collect();
-    let needs = Needs::SNAPSHOT;
     let mut rows = 0;
-    for connection in requester.transaction.enter(&shards, RunOn::Primary, needs).await? {
+    for connection in requester.transaction.enter(&shards, RunOn::Primary, Needs::SNAPSHOT).await? {
         let is_first = connection.shard == 0;
         let mut has_repeated_header = job.options.header && !is_first;
         let instance = requester.transaction.connections.get(connection)?;

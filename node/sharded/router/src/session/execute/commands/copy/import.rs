@@ -40,13 +40,7 @@ pub(super) async fn import(requester: &mut Requester<'_>, job: Job<'_>) -> Resul
     begin_import(requester, execution);
     let needs = Needs { snapshot: true, time: execution.statement.scan.timed || catalog.timed };
     let connections = requester.transaction.enter(&shards, RunOn::Primary, needs).await?;
-    requester.transaction.before_code(
-        &connections,
-        execution.statement,
-        execution.bind,
-        catalog,
-        target.effects,
-    );
+    job.before_code(requester, &connections);
     let settings = requester.transaction.settings_before(&connections, target.effects).await?;
 
     let rows = match target.table {

@@ -18,7 +18,7 @@ use quartet_plan::{Table, TableCopy};
 
 use self::export::can_concatenate;
 use self::import::{begin_import, import};
-use crate::session::connections::RunOn;
+use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::request::response::without_position;
 use crate::session::execute::request::{Execution, Requester};
 use crate::session::execute::routing::Executor;
@@ -100,6 +100,11 @@ fn announce_copy(requester: &mut Requester<'_>, response: Backend, options: &Opt
 }
 
 impl Job<'_> {
+    fn before_code(&self, requester: &mut Requester<'_>, connections: &[ConnectionKey]) {
+        let Execution { statement, bind, .. } = self.execution;
+        requester.transaction.before_code(connections, statement, bind, self.catalog, self.target.effects);
+    }
+
     fn relation(&self, table: &Table) -> Result<&Relation, SqlError> {
         let mut relations = self.catalog.snapshot.relations.iter();
         let found =

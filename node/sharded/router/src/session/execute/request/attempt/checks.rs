@@ -18,7 +18,7 @@ impl Requester<'_> {
 
         let home = self.transaction.enter_for_more(&[0], false).await?[0];
         let instance = self.transaction.connections.get(home)?;
-        instance.queue_check(sql, Vec::new(), version)?;
+        instance.queue_check(sql, Vec::new(), CatalogCheck { version, stops: false })?;
         instance.skip_responses().await?;
 
         let Some(version) = instance.newer_version.take() else { return Ok(catalog) };
@@ -66,7 +66,8 @@ impl Requester<'_> {
 
         let oids = self.context.oids(planned.catalog, connection.shard).await?;
         let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
-        Ok(self.instance(connection)?.queue_check(&statement.text, types, version)?)
+        let check = CatalogCheck { version, stops: false };
+        Ok(self.instance(connection)?.queue_check(&statement.text, types, check)?)
     }
 
     /// Like [`Self::queue_check`], but locks only a view and its tables, and only for reading.
@@ -78,7 +79,8 @@ impl Requester<'_> {
     ) -> Result<()> {
         let is_due = self.attempt.as_ref().is_some_and(|it| !it.is_confirmed && !it.has_confirmed_views);
         let Some(version) = catalog.snapshot.version().filter(|_| is_due) else { return Ok(()) };
-        Ok(self.instance(connection)?.queue_check(&format!("SELECT FROM {path}"), Vec::new(), version)?)
+        let check = CatalogCheck { version, stops: false };
+        Ok(self.instance(connection)?.queue_check(&format!("SELECT FROM {path}"), Vec::new(), check)?)
     }
 
     /// The error leads to another attempt.
