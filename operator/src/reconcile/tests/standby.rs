@@ -172,6 +172,7 @@ async fn a_standby_is_ready_only_with_a_recent_point_that_its_members_confirm() 
         site.report(report).await;
         site.assert("Ready", ready);
         site.assert("Degraded", degraded);
+        site.assert("Available", if ready.starts_with("Restor") { ready } else { "Following" });
     }
     assert!(json!(site.warnings()).to_string().contains("a gap"));
 
@@ -291,4 +292,17 @@ async fn another_source_is_refused() {
         site.edit(json!({"restore": {"backup": same}})).await;
         site.assert("Ready", "Following");
     }
+}
+
+#[tokio::test]
+async fn a_new_standby_names_the_replica_that_it_waits_for() {
+    let site = Site::new().await;
+    site.edit(json!({"replicasPerShard": 1})).await;
+    site.0
+        .api
+        .edit(&format!("{CORE}/pods/demo-shard-0-1"), |pod| pod["status"] = json!({"phase": "Pending"}));
+    site.0.settle().await;
+
+    let ready = site.0.condition("Ready");
+    assert!(ready.starts_with("Restoring") && ready.contains("demo-shard-0-1"), "{ready}");
 }
