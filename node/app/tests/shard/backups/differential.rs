@@ -1,7 +1,7 @@
 //! `fullEvery`, on two shards. `QUARTET_SEED` repeats the steps of a run.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quartet_archive::point::Details;
 use quartet_backup::{Folder, Manifest, Target, catalog};
@@ -25,6 +25,7 @@ struct Setup {
     server: Server,
     bucket: FaultyBucket,
     target: Target,
+    version: String,
     /// The checksums of the rows, by backup.
     taken: BTreeMap<String, Vec<String>>,
 }
@@ -35,7 +36,8 @@ impl Setup {
         let (server, cluster) = tokio::join!(Server::start(), Cluster::start(layout(instances)));
         let bucket = FaultyBucket::before(&server.s3).await;
         let target = Target { s3: bucket.s3.clone(), keep, ..server.target(KIND, "old") };
-        let mut setup = Self { cluster, server, bucket, target, taken: BTreeMap::new() };
+        let version = version(&cluster).await;
+        let mut setup = Self { cluster, server, bucket, target, version, taken: BTreeMap::new() };
 
         let session = setup.cluster.session().await;
         for table in 0..TABLES {
@@ -91,7 +93,8 @@ impl Setup {
     }
 
     async fn error_of(&self, name: &str) -> Option<String> {
-        let ended = async || self.admin().backups().await.ok()?.ended.filter(|ended| ended.name == name);
+        let admin = self.admin();
+        let ended = async || admin.backups().await.ok()?.ended.filter(|ended| ended.name == name);
         until("the backup ends", ended).await.error
     }
 
@@ -129,7 +132,7 @@ impl Setup {
     /// Also compares the rows.
     async fn restore(&self, name: &str) -> Result<(), String> {
         let restore = self.server.restore(KIND, name);
-        let mut new = waiting(&layout(1), &restore, &version(&self.cluster).await);
+        let mut new = waiting(&layout(1), &restore, &self.version);
         begin(&mut new, &restore).await?;
 
         let session = until("it is restored", async || connect_as("app", "new", &new.ports()).await).await;
@@ -244,6 +247,7 @@ enum Step {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_listed_backup_is_restored_after_a_seeded_order_of_faults() {
+    let began = Instant::now();
     let mut random = random();
     let mut setup = Setup::start(2, random.u16(1..=sized(2, 4)), 4096).await;
     let mut steps = [Step::BucketErrors, Step::RefusedDeletes, Step::FullIsDue].repeat(sized(1, 2));
@@ -255,6 +259,7 @@ async fn every_listed_backup_is_restored_after_a_seeded_order_of_faults() {
 
     let mut full = vec![setup.back_up(None).await];
     for step in steps {
+        println!("{:.0?}: {step:?}", began.elapsed());
         setup.change(random.usize(..TABLES), 4096).await;
         match step {
             Step::BucketErrors => setup.bucket.scatter(&Fault::ALL, 80, &mut random),
@@ -269,7 +274,10 @@ async fn every_listed_backup_is_restored_after_a_seeded_order_of_faults() {
             full.push(setup.back_up(None).await);
         }
         setup.bucket.rules().refuses_deletes = false;
-        setup.set_full_every(WEEK);
+        // New settings restart the archiving of WAL.
+        if matches!(step, Step::FullIsDue) {
+            setup.set_full_every(WEEK);
+        }
     }
 
     let kept = listed(&setup.admin()).await;
@@ -277,7 +285,12 @@ async fn every_listed_backup_is_restored_after_a_seeded_order_of_faults() {
     assert!(kept.len() <= usize::from(setup.target.keep) + 2, "{kept:?}");
     let stored = objects(&setup.folder()).await;
     assert_eq!(stored.keys().filter(|object| object.ends_with("/backup.manifest")).count(), 2 * kept.len());
+
+    // A restore needs only the bucket.
+    setup.cluster.routers.clear();
+    setup.cluster.shards.clear();
     for name in kept {
+        println!("{:.0?}: restoring {name}", began.elapsed());
         setup.restore(&name).await.unwrap();
     }
 }
