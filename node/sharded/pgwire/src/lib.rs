@@ -5,7 +5,7 @@ mod messages;
 
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub use error::{SqlError, code_of, field_of, with_position};
 pub use messages::{Backend, Field, Frontend, NO_ENCRYPTION, Subject, TransactionStatus, authentication};
 pub use tokio_postgres::error::SqlState;
@@ -74,9 +74,9 @@ impl Reader {
 
     pub fn text(&mut self) -> Result<String, SqlError> {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
-        let text = self.0.split_to(end);
-        self.take(1)?;
-        String::from_utf8(text.into()).map_err(|_| {
+        let text = self.0[..end].to_vec();
+        self.0.advance(end + 1);
+        String::from_utf8(text).map_err(|_| {
             SqlError::new(
                 SqlState::CHARACTER_NOT_IN_REPERTOIRE,
                 "invalid byte sequence for encoding \"UTF8\"",
@@ -85,17 +85,15 @@ impl Reader {
     }
 
     pub fn u8(&mut self) -> Result<u8, SqlError> {
-        Ok(self.take(1)?[0])
+        self.0.try_get_u8().map_err(|_| malformed())
     }
 
     pub fn u16(&mut self) -> Result<u16, SqlError> {
-        let bytes = self.take(2)?;
-        Ok(u16::from_be_bytes([bytes[0], bytes[1]]))
+        self.0.try_get_u16().map_err(|_| malformed())
     }
 
     pub fn u32(&mut self) -> Result<u32, SqlError> {
-        let bytes = self.take(4)?;
-        Ok(u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
+        self.0.try_get_u32().map_err(|_| malformed())
     }
 
     /// A value with its length. `None` is NULL.

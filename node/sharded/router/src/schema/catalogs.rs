@@ -4,7 +4,7 @@
 //! that of their plan: see `session/execute/request/attempt/mod.rs`. Its router also tells the others, which spares them that detour.
 //! A check every few seconds finds changes that have not come through a router.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -58,11 +58,11 @@ pub(crate) struct Catalogs {
 
 #[derive(Default)]
 struct Known {
-    catalogs: HashMap<String, Arc<Catalog>>,
+    catalogs: BTreeMap<String, Arc<Catalog>>,
     /// Counts changes, so that a catalog that was read before one is not kept.
     changes: u64,
     /// The last snapshot of each database and shard. The next one is made from it.
-    snapshots: HashMap<(String, u16), Arc<Bookmarked>>,
+    snapshots: BTreeMap<(String, u16), Arc<Bookmarked>>,
 }
 
 /// How much of a shard's system catalog is looked at.
@@ -324,7 +324,7 @@ struct Aligned {
 
 /// Runs as long as the router.
 pub(crate) async fn maintain(catalogs: &Catalogs) {
-    let mut checked: HashMap<String, Checked> = HashMap::new();
+    let mut checked: BTreeMap<String, Checked> = BTreeMap::new();
     loop {
         let listed = async { catalogs.shards.admin("postgres", 0).await?.query(DATABASES).await };
         for database in listed.await.into_iter().flatten().flatten() {

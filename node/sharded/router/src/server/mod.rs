@@ -111,8 +111,7 @@ impl Router {
                 }
             }
         });
-        self.accept(listener, None, stops, drain).await;
-        Ok(())
+        self.accept(listener, None, stops, drain).await
     }
 
     /// Like [`Self::serve`], which must run too, but gives clients direct access to the primary of one shard.
@@ -123,8 +122,7 @@ impl Router {
         stops: watch::Receiver<u32>,
         drain: Duration,
     ) -> io::Result<()> {
-        self.accept(listener, Some(shard), stops, drain).await;
-        Ok(())
+        self.accept(listener, Some(shard), stops, drain).await
     }
 
     /// They end when the set is dropped.
@@ -174,7 +172,9 @@ impl Router {
         direct: Option<u16>,
         mut stops: watch::Receiver<u32>,
         drain: Duration,
-    ) {
+    ) -> io::Result<()> {
+        // If another runtime has opened it, each new client would wake a thread there first.
+        let listener = TcpListener::from_std(listener.into_std()?)?;
         let (mut sessions, stop) = (JoinSet::new(), stops.clone());
         let slots = Arc::new(Semaphore::new(self.max_connections));
         loop {
@@ -201,5 +201,6 @@ impl Router {
         if tokio::time::timeout(drain, ended).await.is_err() {
             tracing::warn!("clients are still connected, closing their connections");
         }
+        Ok(())
     }
 }

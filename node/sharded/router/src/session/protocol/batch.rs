@@ -59,7 +59,7 @@ impl Session {
         self.client.complete(&tag);
         if let Some(Call { prepared, bind, .. }) = calls.pop() {
             let portal = Portal::completed(prepared, bind, tag, self.transaction.savepoints_made());
-            self.portals.insert(String::new(), portal);
+            self.portals.insert(String::new(), Box::new(portal));
         }
         Ok(true)
     }

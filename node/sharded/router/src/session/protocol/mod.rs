@@ -25,7 +25,7 @@ mod portals;
 mod simple;
 mod startup;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -58,8 +58,8 @@ struct Session {
     client: Client,
     transaction: Transaction,
     /// The prepared statements, by name. The unnamed statement has an empty name.
-    statements: HashMap<String, Arc<Prepared>>,
-    portals: HashMap<String, Portal>,
+    statements: BTreeMap<String, Arc<Prepared>>,
+    portals: BTreeMap<String, Box<Portal>>,
     /// The portals that the running statement has left open on the shards. The client's portal then takes them.
     shard_portals: Vec<ShardPortal>,
     /// Names of the temporary relations that the session may have on shard 0.

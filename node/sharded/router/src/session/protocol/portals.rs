@@ -65,7 +65,8 @@ impl Session {
 
         let name = bind.portal.clone();
         let number = self.transaction.savepoints_made();
-        self.portals.insert(name, Portal { prepared, bind, describe: false, stage: Stage::Bound, number });
+        let portal = Portal { prepared, bind, describe: false, stage: Stage::Bound, number };
+        self.portals.insert(name, Box::new(portal));
         Backend::BindComplete.write(&mut self.client.out);
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Session {
         // As in PostgreSQL, only a portal with rows can be run again.
         let can_run = is_first || prepared.statement.is_none() || self.has_rows(&name, &prepared).await?;
         let portal = self.portals.get_mut(&name).filter(|_| can_run);
-        let Some(Portal { stage: Stage::Started(rest, tag), .. }) = portal else {
+        let Some(Stage::Started(rest, tag)) = portal.map(|portal| &mut portal.stage) else {
             let why = format!("portal \"{name}\" cannot be run");
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, why).into());
         };
@@ -124,9 +125,11 @@ impl Session {
             Backend::PortalSuspended.write(&mut self.client.out);
         } else if tag.is_empty() {
             Backend::EmptyQueryResponse.write(&mut self.client.out);
+        } else if is_first {
+            self.client.complete(tag);
         } else {
             // The count is that of the last part.
-            self.client.complete(&if is_first { tag.clone() } else { with_rows(tag, rows.into()) });
+            self.client.complete(&with_rows(tag, rows.into()));
         }
 
         if !prepared.statement.as_ref().is_none_or(Statement::returns_result) {

@@ -1,6 +1,6 @@
 //! The start of a connection: protocol version, options and authentication.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -102,8 +102,8 @@ pub(super) async fn start_session(
         transaction: Transaction::new(context.clone(), application_name),
         context,
         client,
-        statements: HashMap::new(),
-        portals: HashMap::new(),
+        statements: BTreeMap::new(),
+        portals: BTreeMap::new(),
         shard_portals: Vec::new(),
         temporary: BTreeSet::new(),
         skipping: false,
@@ -171,12 +171,13 @@ impl Session {
             }
         }
 
-        self.transaction.connections.identify().await;
+        let configuration = self.transaction.connections.identify().await;
         let connection = self.transaction.connections.any().await?;
         let instance = self.transaction.connections.get(connection)?;
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.
-        self.transaction.timers_of_login = Timers::read(instance).await.unwrap_or_default();
+        self.transaction.timers_of_login =
+            Timers::at_login(instance, configuration).await.unwrap_or_default();
         if self.transaction.timers_of_login.idle_session.is_some() {
             self.transaction.connections.stop_idle_timers().await;
         }

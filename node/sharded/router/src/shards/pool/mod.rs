@@ -5,7 +5,7 @@
 
 mod slots;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,7 +50,7 @@ pub(crate) struct Pool {
     /// Wakes sessions that keep a slot without using it.
     wanted: Notify,
     /// The pool of each instance, by address.
-    instances: Mutex<HashMap<String, InstancePool>>,
+    instances: Mutex<BTreeMap<String, InstancePool>>,
     waits: Histogram,
     timeouts: Counter,
 }
@@ -262,7 +262,7 @@ impl Pool {
         registry.register("pool_timeouts", "Waits for a full pool that timed out", self.timeouts.clone());
     }
 
-    fn instances(&self) -> MutexGuard<'_, HashMap<String, InstancePool>> {
+    fn instances(&self) -> MutexGuard<'_, BTreeMap<String, InstancePool>> {
         self.instances.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

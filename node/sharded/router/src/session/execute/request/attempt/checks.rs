@@ -96,6 +96,6 @@ impl Requester<'_> {
 
         let scan = &planned.execution.statement.scan;
         let names_something = !scan.relations.is_empty() || !scan.functions.is_empty();
-        planned.catalog.snapshot.version().filter(|_| names_something && !attempt.is_confirmed)
+        attempt.version.filter(|_| names_something && !attempt.is_confirmed)
     }
 }
