@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use memchr::memmem::find;
-use quartet_test_support::until_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -98,29 +97,5 @@ fn a_prepared_statement_is_one_request_and_is_described_only_once() {
             assert_eq!(client.execute(&statement, &[&9_i64]).await.unwrap(), 1);
             assert_eq!((relay.requests.load(SeqCst), relay.describes.load(SeqCst)), (1, 0), "{sql}");
         }
-    });
-}
-
-#[test]
-fn a_login_asks_a_connection_of_the_pool_for_its_timeouts_again_only_after_a_reload() {
-    test(async |cluster| {
-        let relay = Relay::before(&cluster).await;
-        let requests_of_login = async || {
-            relay.requests.store(0, SeqCst);
-            cluster.client().await;
-            relay.requests.load(SeqCst)
-        };
-        until_true("a login needs no request", async || requests_of_login().await == 0).await;
-
-        let superuser = cluster.shards[0].superuser().await;
-        run(&superuser, "ALTER SYSTEM SET idle_in_transaction_session_timeout = '100ms'").await;
-        run(&superuser, "SELECT pg_reload_conf()").await;
-        until_true("a login asks again", async || requests_of_login().await > 0).await;
-        until_true("the new timeouts are kept", async || requests_of_login().await == 0).await;
-
-        // Only the router can end a session whose transaction is on the other shard.
-        let client = cluster.client().await;
-        run(&client, "BEGIN; INSERT INTO data VALUES (9)").await;
-        until_true("the idle session has ended", async || client.is_closed()).await;
     });
 }

@@ -20,7 +20,7 @@ use super::defaults::Defaults;
 use super::settings::{CHANGED, Changes, custom_settings};
 use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
-use crate::shards::connection::{Configuration, Result, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::Usage;
 
 /// Whether the session has state that cannot move, and the number of prepared statements.
@@ -295,8 +295,8 @@ impl Connections {
     }
 
     /// Finds out which connections the session can share. A connection that was opened before the role or the database
-    /// changed would skip PostgreSQL's checks, and have old defaults. Returns the configuration of the instance it has asked.
-    pub(crate) async fn identify(&mut self) -> Option<Configuration> {
+    /// changed would skip PostgreSQL's checks, and have old defaults.
+    pub(crate) async fn identify(&mut self) {
         // The client may have come to find out why the pool is full.
         self.allow_reserve();
 
@@ -308,14 +308,12 @@ impl Connections {
         let shard = self.context.any_shard();
         let target = topology.primary(shard).or_else(|| topology.first_replica(shard));
         let row = async {
-            let mut admin = router.shards.at("postgres", target.as_ref()?).await.ok()?;
+            let mut admin = router.shards.at("postgres", &target?).await.ok()?;
             login_facts(&mut admin, user, &self.context.database).await.ok()?.pop()
         };
 
-        let mut loaded_at = None;
         let facts = match row.await.as_deref() {
-            Some([limit, facts, defaults, time]) => {
-                loaded_at = Some(time.clone()).filter(|time| !time.is_empty());
+            Some([limit, facts, defaults]) => {
                 router.pool.resize(limit.parse().ok(), router.shards.settings.borrow().routers);
                 self.defaults = Defaults::parse(defaults).map(Into::into).unwrap_or_default();
                 format!("{facts}{defaults}")
@@ -324,12 +322,10 @@ impl Connections {
             _ => uuid::Uuid::new_v4().to_string(),
         };
         self.login = Sha256::digest(format!("{:?}", (user, &self.context.credentials.options, facts))).into();
-        Some(Configuration { target: target?, loaded_at: loaded_at? })
     }
 }
 
-/// The server's limit of connections, all that PostgreSQL checks at this login, its [`Defaults`], and when the server
-/// has loaded its configuration. That time is empty while a reload may not have reached all processes.
+/// The server's limit of connections, all that PostgreSQL checks at this login, and its [`Defaults`].
 async fn login_facts(admin: &mut ServerConnection, user: &str, database: &str) -> Result<Vec<Vec<String>>> {
     if !admin.prepared.contains(&LOGIN_FACTS) {
         let sql = format!(
@@ -337,8 +333,7 @@ async fn login_facts(admin: &mut ServerConnection, user: &str, database: &str) -
              SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
                (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
                 has_database_privilege(r.oid, d.oid, 'CONNECT'), \
-                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}), \
-               CASE WHEN pg_conf_load_time() < now() - interval '1 s' THEN pg_conf_load_time() END \
+                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
              FROM pg_roles r, pg_database d WHERE rolname = $1 AND datname = $2",
             Defaults::query("r.oid", "d.oid"),
         );

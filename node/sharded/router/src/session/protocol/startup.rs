@@ -171,13 +171,12 @@ impl Session {
             }
         }
 
-        let configuration = self.transaction.connections.identify().await;
+        self.transaction.connections.identify().await;
         let connection = self.transaction.connections.any().await?;
         let instance = self.transaction.connections.get(connection)?;
         self.client.report(&instance.parameters);
         // A short `statement_timeout` can fail this. The shards then enforce their own timers.
-        self.transaction.timers_of_login =
-            Timers::at_login(instance, configuration).await.unwrap_or_default();
+        self.transaction.timers_of_login = Timers::read(instance).await.unwrap_or_default();
         if self.transaction.timers_of_login.idle_session.is_some() {
             self.transaction.connections.stop_idle_timers().await;
         }

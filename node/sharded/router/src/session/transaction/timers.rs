@@ -9,7 +9,7 @@ use quartet_client::database::ROUTER_CHECK_INTERVAL;
 
 use super::Transaction;
 use crate::session::connections::settings::IDLE_SESSION;
-use crate::shards::connection::{Configuration, Result, ServerConnection};
+use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues as Values;
 
 const IDLE: &str = "idle_in_transaction_session_timeout";
@@ -34,26 +34,10 @@ impl Timers {
     }
 
     /// It takes no snapshot.
-    pub(super) async fn read(instance: &mut ServerConnection) -> Result<Self> {
-        Ok(Self::default().with(&show(instance).await?))
-    }
-
-    /// Like [`Self::read`], but asks each connection only once for each configuration of its instance.
-    pub(crate) async fn at_login(
-        instance: &mut ServerConnection,
-        current: Option<Configuration>,
-    ) -> Result<Self> {
-        let Some(current) = current.filter(|current| current.target == instance.target) else {
-            return Self::read(instance).await;
-        };
-        let values = match instance.login_timers.take() {
-            Some((earlier, values)) if earlier == current => values,
-            _ => show(instance).await?,
-        };
-
-        let timers = Self::default().with(&values);
-        instance.login_timers = Some((current, values));
-        Ok(timers)
+    pub(crate) async fn read(instance: &mut ServerConnection) -> Result<Self> {
+        let values = instance.query(&SETTINGS.map(|name| format!("SHOW {name}")).join("; ")).await?.concat();
+        let shown = SETTINGS.map(str::to_owned).into_iter().zip(values);
+        Ok(Self::default().with(&shown.collect()))
     }
 
     pub(super) fn with(self, changed: &Values) -> Self {
@@ -105,11 +89,6 @@ impl Transaction {
     pub(crate) fn follow_client_check(&self) {
         self.connections.termination.check_client_after(self.timers().client_check);
     }
-}
-
-async fn show(instance: &mut ServerConnection) -> Result<Values> {
-    let values = instance.query(&SETTINGS.map(|name| format!("SHOW {name}")).join("; ")).await?.concat();
-    Ok(SETTINGS.map(str::to_owned).into_iter().zip(values).collect())
 }
 
 /// Reads a value as PostgreSQL shows it: a whole number with a unit, or 0.

@@ -101,7 +101,6 @@ impl ServerConnection {
             lease: super::LeaseCheck::default(),
             process: (0, 0),
             parameters: Vec::new(),
-            login_timers: None,
             notices: Vec::new(),
             prepared: HashSet::new(),
             portals: Vec::new(),

@@ -14,7 +14,7 @@ mod pipeline;
 mod table_locks;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -44,13 +44,6 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 const PREPARED_LIMIT: usize = 500;
 const NOTICES_LIMIT: usize = 1000;
 
-/// One version of an instance's configuration files.
-#[derive(PartialEq, Eq)]
-pub(crate) struct Configuration {
-    pub(crate) target: Target,
-    pub(crate) loaded_at: String,
-}
-
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct ServerConnection {
     pub(crate) target: Target,
@@ -62,8 +55,6 @@ pub(crate) struct ServerConnection {
     pub(crate) process: (u32, u32),
     /// Settings that PostgreSQL has reported.
     pub(crate) parameters: Vec<(String, String)>,
-    /// The timeouts that it has shown at a client's login. Only another configuration changes them.
-    pub(crate) login_timers: Option<(Configuration, BTreeMap<String, String>)>,
     /// Notices of [`Self::rows`].
     pub(crate) notices: Vec<Frame>,
     /// Numbers of the statements that are prepared on this connection.
