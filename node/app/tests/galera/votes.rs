@@ -155,6 +155,12 @@ async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_a
         println!("{mistake}: an applier has failed: {}", log.contains("Failed to process action"));
         assert_eq!(log.contains(FULL_COPY), has_effect, "{mistake}");
         assert!(!log.contains("remedy=Restart"), "the member has waited for its time limit");
+        let copy = cluster.admin(2).journal().await.unwrap().last_full_copy;
+        assert_eq!(
+            copy.as_ref().is_some_and(|copy| copy.cause.contains("statement")),
+            has_effect,
+            "{copy:?}"
+        );
     }
 }
 

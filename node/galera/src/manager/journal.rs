@@ -10,10 +10,11 @@ use super::Manager;
 use super::running_server::StartCleanup;
 use super::state::State;
 use crate::decide::{Join, Start};
+use crate::volume::Joining;
 
 pub(super) struct Recording {
     oom_kills: OomKills,
-    /// Why the current start needs a full copy, if it gets one. None if the member had no data.
+    /// Why the current start asks for a full copy, if it does. None if the member had no data.
     cause_of_copy: Option<String>,
     copy: Option<RunningTask>,
 }
@@ -30,7 +31,8 @@ impl Manager {
         let was_copying = matches!(self.volume.joining(), Ok(Some(joining)) if joining.from.is_none());
         let cause = match (start, &self.state) {
             (Start::Join(Join { from: Some(_), .. }), _) => {
-                Some("the donor's gcache does not have all transactions that it missed")
+                // `votes::before_join` may still give up the position.
+                Some("a failed or unconfirmed statement may have made its data differ")
             }
             _ if was_copying => None,
             (_, State::Unusable { why, .. }) => Some(why.as_str()),
@@ -57,9 +59,11 @@ impl Manager {
             if let Some(bytes) = self.received_bytes() {
                 copy.set_bytes(bytes);
             }
-        } else if self.is_data_replaced() {
+        } else if let Some(joining) = self.join_that_replaced_data() {
             self.recording.copy = Some(journal.begin(LongTask::Copy, None));
-            if let Some(cause) = &self.recording.cause_of_copy {
+            if joining.from.is_some() {
+                journal.record_full_copy("the donor's gcache does not have all transactions that it missed");
+            } else if let Some(cause) = &self.recording.cause_of_copy {
                 journal.record_full_copy(cause);
             }
         }
@@ -82,8 +86,7 @@ impl Manager {
     }
 
     /// The donor chooses the kind of transfer. A full copy removes the join's marker from the data.
-    fn is_data_replaced(&self) -> bool {
-        let Ok(Some(joining)) = self.volume.joining() else { return false };
-        matches!(self.volume.witnessed(&joining), Ok(false))
+    fn join_that_replaced_data(&self) -> Option<Joining> {
+        self.volume.joining().ok()?.filter(|joining| matches!(self.volume.witnessed(joining), Ok(false)))
     }
 }
