@@ -90,7 +90,7 @@ pub(super) enum CopyError {
     Mismatch,
     #[error("timed out")]
     TimedOut,
-    #[error("the member was slower than the majority")]
+    #[error("the member was too slow")]
     LeftBehind,
 }
 

@@ -82,7 +82,7 @@ impl Manager {
             self.prepare_recovery(&self.default_config(control))?;
             rewound = run().await;
         }
-        let output = rewound
+        rewound
             .inspect_err(|_| self.journal().record_full_copy("pg_rewind failed; the pod's log says why"))?;
         if self.control().await.is_some_and(|control| wal::is_missing(&data, control.consistent_at)) {
             self.journal().record_full_copy("the primary has removed WAL that a rewind needs");
@@ -91,7 +91,7 @@ impl Manager {
         self.parts.volume.flush().await?;
         self.parts.volume.make_standby(&data)?;
         self.parts.volume.end_rewind()?;
-        tracing::info!(address = tunnel.primary, output = output.trim(), "rewound to the primary");
+        tracing::info!(address = tunnel.primary, "rewound to the primary");
         Ok(())
     }
 
