@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 use crate::args::Test;
-use crate::command::{Command, in_path};
+use crate::command::Command;
 use crate::machine::{packages, rust, tools};
 use crate::needs::ForTests;
 use crate::paths::Paths;
@@ -46,6 +46,7 @@ pub fn add_needs(name: &str, needs: &mut ForTests) {
     match name {
         "chart" => needs.tools.push(tools::Need::Only("helm")),
         "workflows" => needs.tools.push(tools::Need::Only("actionlint")),
+        "licences" => needs.tools.push(tools::Need::Only("cargo-deny")),
         "clients" => needs.tools.push(tools::Need::Clients),
         "console-pages" => needs.packages.extend([packages::BROWSER, packages::POSTGRES].concat()),
         _ if is_group || name == release::NAME => {
@@ -80,15 +81,9 @@ impl Checks<'_> {
 
     /// Runs those of these checks that were chosen.
     pub async fn run(self, names: &[&'static str]) -> Vec<Outcome> {
-        // Compiling it takes minutes.
-        let has_deny = tools::path(self.paths, "cargo-deny").is_file() || in_path("cargo-deny");
         let mut outcomes = Vec::new();
         for name in names.iter().filter(|name| self.chosen.contains(name)) {
-            outcomes.push(if *name == "licences" && !has_deny {
-                Outcome::skipped(name, "cargo-deny is not installed (cargo install cargo-deny)")
-            } else {
-                one(name, Box::pin(self.check(name))).await
-            });
+            outcomes.push(one(name, Box::pin(self.check(name))).await);
         }
         outcomes
     }
@@ -118,6 +113,7 @@ impl Checks<'_> {
                 (cargo, "run --bin quartet-operator -- crds --out crds --chart charts/quartet --check")
             }
             "licences" => {
+                tools::ensure(paths, progress, tools::Need::Only("cargo-deny")).await?;
                 (Command::new(tools::path(paths, "cargo-deny")), "--locked check licenses bans sources")
             }
             "chart" => {

@@ -27,7 +27,7 @@ pub enum Need {
     Client,
     /// Also for building the node image.
     Everything,
-    /// The tools for testing docs/clients and the workflows.
+    /// The tools for testing docs/clients, the workflows and the licenses.
     Clients,
     /// A single tool. If a tool itself has this need, it is installed only by name.
     Only(&'static str),
@@ -73,6 +73,7 @@ const TOOLS: &[Tool] = &[
     released("locust", Need::Clients, "locust=2.43.3"),
     released("openapi-spec-validator", Need::Clients, "openapi-spec-validator=0.8.4"),
     released("actionlint", Need::Clients, "actionlint=1.7.12"),
+    released("cargo-deny", Need::Clients, "cargo-deny=0.19.0"),
     released("minio", Need::Only("minio"), "minio-server=2025.01.20.14.49.07"),
     released("garage", Need::Only("garage"), "garage=2.2.0"),
     released("weed", Need::Only("weed"), "seaweedfs=4.18"),
