@@ -16,17 +16,27 @@ use crate::stage::Stage;
 use crate::subject::is;
 use crate::wait::until;
 
-const FOLDERS: [&str; 3] = ["minimal", "production", "samples"];
+const OF_ALL_KINDS: [&str; 3] = ["minimal", "production", "samples"];
+const OF_ONE_KIND: [&str; 3] = ["postgresql", "postgis", "standby"];
 const SOON: Duration = Duration::from_mins(1);
+/// The standby is accepted only with this Secret.
+const SOURCE_BUCKET: &str = "
+apiVersion: v1
+kind: Secret
+metadata: {name: source-bucket}
+stringData: {AWS_ENDPOINT_URL: 'http://127.0.0.1:9000', AWS_ACCESS_KEY_ID: reader, AWS_SECRET_ACCESS_KEY: unused}
+";
 
 /// Each is created hibernated: the operator checks the spec and creates all objects, but no pod runs.
 pub(super) async fn accepted(stage: Stage) -> Result<()> {
+    stage.apply(SOURCE_BUCKET).await?;
+
     let examples = Paths::find()?.checkout().join("examples");
     let ours: BTreeSet<_> = quartet_crds::all().into_iter().map(|(_, crd)| crd.spec.names.kind).collect();
-    for folder in FOLDERS {
+    for folder in OF_ALL_KINDS.into_iter().chain(OF_ONE_KIND) {
         let all = manifests(&examples.join(folder))?;
         let kinds: BTreeSet<_> = all.iter().filter_map(|it| Some(it.types.as_ref()?.kind.clone())).collect();
-        ensure!(kinds == ours, "examples/{folder} has {kinds:?}");
+        ensure!(kinds == ours || OF_ONE_KIND.contains(&folder), "examples/{folder} has {kinds:?}");
         let checks = all.into_iter().map(|example| is_accepted(&stage, folder, example));
         try_join_all(checks).await.with_context(|| format!("examples/{folder}"))?;
     }
