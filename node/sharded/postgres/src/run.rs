@@ -131,14 +131,9 @@ pub async fn run_with_shared_memory(
     };
     let programs = Programs::find(options.bin_dir.as_deref())?;
     let volume = Volume::open(&options.data, programs.clone(), &children).await?;
-    prepare(&options.run_dir, &programs)?;
-    let port = options.listen.port();
-    if socket(&options.run_dir, port).as_os_str().len() > SOCKET_BYTES_MAX {
-        return Err(RunError::LongFolder { path: options.run_dir });
-    }
+    let local = prepare_socket(&options.run_dir, options.listen.port(), &programs)?;
     let fence = Fence::new(volume.pgdata()).map_err(RunError::Thread)?;
     let options = Arc::new(options);
-    let local = Local { run_dir: options.run_dir.clone(), port };
     let (facts_sender, facts) = watch::channel(Facts { system: volume.inspect()?.1, ..Facts::default() });
     let (status_sender, status) = watch::channel(Status::default());
     let (drain, drain_until) = watch::channel(None);
@@ -220,12 +215,17 @@ pub async fn run_with_shared_memory(
     Ok(())
 }
 
-fn prepare(run_dir: &Path, programs: &Programs) -> Result<(), RunError> {
+fn prepare_socket(run_dir: &Path, port: u16, programs: &Programs) -> Result<Local, RunError> {
     let prepare = || {
         std::fs::create_dir_all(run_dir)?;
         programs.set_owner(run_dir)
     };
-    prepare().map_err(|source| RunError::Folder { path: run_dir.to_owned(), source })
+    prepare().map_err(|source| RunError::Folder { path: run_dir.to_owned(), source })?;
+
+    if socket(run_dir, port).as_os_str().len() > SOCKET_BYTES_MAX {
+        return Err(RunError::LongFolder { path: run_dir.to_owned() });
+    }
+    Ok(Local { run_dir: run_dir.to_owned(), port })
 }
 
 fn initial_report(options: &Options) -> InstanceReport {

@@ -36,7 +36,7 @@ async fn a_database_returns_to_its_region_without_a_loss() {
     insert(&writer, 4..6).await;
     catches_up(&home).await;
     insert(&promote(&home, settings).await, 6..8).await;
-    assert_eq!(rows(&home).await, Vec::from_iter(0..8));
+    assert_eq!(rows(&home).await, (0..8).collect::<Vec<_>>());
 }
 
 async fn begin_backups(server: &Server, cluster: &Cluster, folder: &str) {
