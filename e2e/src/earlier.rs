@@ -1,12 +1,13 @@
 //! An earlier commit of this repository: its source, its programs and their images. All are kept in the cache.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use crate::cluster::images::{self, Image};
 use crate::command::Command;
+use crate::machine::rust;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
@@ -43,23 +44,24 @@ impl Earlier {
             git().args(["archive", "-o"]).arg(&archive).arg(&earlier.commit).text().await?;
             Command::new("tar").arg("-xf").arg(&archive).dir(&source).text().await?;
             std::fs::remove_file(archive)?;
-            earlier.compile(&source, &paths.logs().join("earlier.log")).await?;
+            earlier.compile(paths).await?;
         }
         Ok(earlier)
     }
 
     /// With its own build output, which would otherwise replace that of the checkout.
-    async fn compile(&self, source: &Path, log: &Path) -> Result<()> {
+    async fn compile(&self, paths: &Paths) -> Result<()> {
         let (output, partial) = (self.folder.join("target"), self.folder.join("bin.new"));
         let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
+        rust::ensure_target(paths, &target).await?;
         Command::in_background("cargo")
             .args(["build", "--locked", "--profile", "quick", "--target", &target])
             .args(PROGRAMS.iter().flat_map(|program| ["-p", program]))
             .env("CARGO_TARGET_DIR", &output)
             .env("CARGO_INCREMENTAL", "0")
-            .dir(source)
+            .dir(self.source())
             .deadline(BUILD_DEADLINE)
-            .with_progress(log)
+            .with_progress(&paths.logs().join("earlier.log"))
             .await?;
         std::fs::create_dir_all(&partial)?;
         for program in PROGRAMS {

@@ -82,6 +82,11 @@ pub async fn ensure_components(paths: &Paths) -> Result<()> {
     ensure_installed(paths, "component", &["clippy", "rustfmt"]).await
 }
 
+/// Installs the standard library of another target.
+pub async fn ensure_target(paths: &Paths, target: &str) -> Result<()> {
+    ensure_installed(paths, "target", &[target]).await
+}
+
 /// `kind` is rustup's subcommand: `component` or `target`.
 async fn ensure_installed(paths: &Paths, kind: &str, names: &[&str]) -> Result<()> {
     let rustup = |args: &[&str]| Command::new("rustup").arg(kind).args(args).dir(paths.checkout());
@@ -124,7 +129,7 @@ pub async fn build(paths: &Paths, profile: &str) -> Result<PathBuf> {
         return RELINKED.get_or_try_init(|| Box::pin(relink::build(paths))).await.cloned();
     }
     let profile = for_musl(profile);
-    ensure_installed(paths, "target", &[TARGET]).await?;
+    ensure_target(paths, TARGET).await?;
     cargo_in_background(paths)
         .args(["build", "--profile", profile])
         .args(PROGRAMS.iter().flat_map(|program| ["-p", program]))
