@@ -22,6 +22,7 @@ mod galera_cluster;
 mod inventory;
 mod kubectl;
 mod load;
+mod manual;
 mod parts;
 mod readme;
 mod report;

@@ -22,7 +22,7 @@ use crate::storage_cluster::Uploaded;
 use crate::subject::is;
 use crate::told::Told;
 use crate::wait::until;
-use crate::{sharded_database, storage_cluster, sync_cluster};
+use crate::{manual, sharded_database, storage_cluster, sync_cluster};
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "remedies-routers" = routers, on_kind:
@@ -61,21 +61,13 @@ impl Admin {
         Ok(Self { stage: stage.clone(), kubectl: Kubectl::for_stage(&paths, stage).await?, paths })
     }
 
-    /// The first code after these words of the page, in a block or inline.
-    fn read(&self, page: &str, words: &str, fence: &str) -> Result<String> {
-        let text = std::fs::read_to_string(self.paths.checkout().join(page))?;
-        let code = text.split_once(words).and_then(|(_, rest)| rest.split(fence).nth(1));
-        let code = code.with_context(|| format!("{page} has no commands after {words:?}"))?;
-        Ok(code.split_once('\n').map_or(code, |(_language, commands)| commands).to_owned())
-    }
-
     async fn run(&self, commands: &str) -> Result<()> {
         self.kubectl.shell(&format!("export QUARTET_YES=1 QUARTET_NO_WAIT=1\n{commands}")).await.map(drop)
     }
 
     async fn follow(&self, heading: &str, variables: &str) -> Result<()> {
         println!("    {heading}: {variables}");
-        let commands = self.read(OPERATIONS, &format!("# {heading}\n"), "```")?;
+        let commands = manual::block_after(&self.paths, OPERATIONS, &format!("# {heading}\n"))?;
         self.run(&format!("{variables}\n{commands}")).await
     }
 
@@ -176,7 +168,8 @@ async fn routers(stage: Stage) -> Result<()> {
         Ok(())
     });
     asked.await?;
-    let choose = admin.read("docs/sharded-database/operations.md", "choose another primary", "```")?;
+    let choose =
+        manual::block_after(&admin.paths, "docs/sharded-database/operations.md", "choose another primary")?;
     admin.run(&choose.replace("shard-0-1", &format!("shard-0-{replica}"))).await?;
     cluster.ready(DEADLINE).await?;
     let rows = until("the rows", DEADLINE, async || client.rows("SELECT id FROM data").await).await?;
@@ -443,7 +436,8 @@ async fn lost_host(stage: Stage) -> Result<()> {
     let admin = Admin::new(&stage).await?;
     let cluster = sync_cluster::Cluster::create(&stage, "demo", json!({"replicas": 3})).await?;
     let (host, claims, pods) = (cluster.target(0).await?.host, cluster.claims().await?, stage.api::<Pod>());
-    let taint = format!("NODE={host}\n{}", admin.read(OPERATIONS, "If you are certain that it is off", "`")?);
+    let taint = manual::code_after(&admin.paths, OPERATIONS, "If you are certain that it is off")?;
+    let taint = format!("NODE={host}\n{taint}");
     let (old, off) = (pods.get("demo-0").await?.uid(), hosts::power_off(&host).await?);
     admin.run(&taint).await?;
     let replaced = until("the pod to be replaced", DEADLINE, async || {

@@ -14,6 +14,7 @@ mod standby;
 pub mod steps;
 mod storage_cluster;
 mod sync_cluster;
+mod to_a_time;
 mod vectors;
 
 use std::time::{Duration, Instant};
@@ -44,6 +45,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a blocked and canceled move; then more shards and version 17 amid transfers, with the operator killed";
     "backup-standby" = standby::run, on_kind, within_mins(20):
         "a standby follows through a failover and a kill; without source and bucket it is promoted, and the balances add up";
+    "backup-to-a-time" = to_a_time::run, server(POSTGRES_17), on_kind, within_mins(20):
+        "with the manual's manifests and commands, an application gets its dropped table back";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };

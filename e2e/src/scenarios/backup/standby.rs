@@ -13,6 +13,7 @@ use super::steps::{self, BACKUP_DEADLINE};
 use super::{Bucket, SOON, Saved, spec, with};
 use crate::faults::process;
 use crate::kubectl::Kubectl;
+use crate::manual;
 use crate::paths::Paths;
 use crate::sharded_database::{Client, Cluster};
 use crate::stage::Stage;
@@ -134,14 +135,12 @@ async fn fail_over(source: &Cluster) -> Result<()> {
 
 async fn promote(standby: &Cluster) -> Result<()> {
     let paths = Paths::find()?;
-    let page = std::fs::read_to_string(paths.checkout().join(PAGE))?;
-    let block = page.split_once("```sh\n").and_then(|(_, rest)| rest.split_once("```"));
-    let (commands, _) = block.with_context(|| format!("{PAGE} has no commands"))?;
+    let commands = manual::block_after(&paths, PAGE, "## Promote it")?;
     let kubectl = Kubectl::for_stage(&paths, &standby.stage).await?;
     let mut client = standby.client(NAME).await?;
 
     let started = Instant::now();
-    kubectl.shell(commands).await?;
+    kubectl.shell(&commands).await?;
     for account in [0, ACCOUNTS] {
         let write = format!("UPDATE accounts SET balance = balance + 0 WHERE id = {account}");
         until("a write to each shard", SOON, async || client.rows(&write).await).await?;
