@@ -63,6 +63,10 @@ impl fmt::Display for Cause {
 
 /// Appends the causes to the message of Ready, as far as there is room.
 pub(super) fn add_to_ready(pods: &[PodHealth<'_>], status: &mut Value) {
+    // No cluster is created until a restore has found its backup. Members that wait for it are not the cause.
+    let lacks_backup = status["restore"].is_object() && status["restore"]["backup"].is_null();
+    let pods = pods.iter().filter(|pod| !(lacks_backup && pod.only_waits()));
+
     let mut conditions = items_mut(status, "conditions").iter_mut();
     if let Some(ready) = conditions.find(|it| it["type"] == Type::Ready.as_str() && it["status"] != "True") {
         ready["message"] = appended(ready["message"].as_str().unwrap_or_default(), pods).into();
@@ -84,7 +88,7 @@ pub(super) fn point_to_backups(status: &mut Value) {
 }
 
 /// The message stays whole, because it may have the advice.
-pub(super) fn appended(message: &str, pods: &[PodHealth<'_>]) -> String {
+pub(super) fn appended<'a>(message: &str, pods: impl IntoIterator<Item = &'a PodHealth<'a>>) -> String {
     let causes = sentences(pods, message);
     let needs_warning = !message.contains(KEEP_DATA) && with_warning(&causes) != causes;
     let warning = if needs_warning { format!(" {KEEP_DATA}") } else { String::new() };
@@ -103,7 +107,7 @@ pub(super) fn appended(message: &str, pods: &[PodHealth<'_>]) -> String {
 }
 
 /// One sentence for each cause, with all its pods. Leaves out the members' messages that `known` has.
-fn sentences(pods: &[PodHealth<'_>], known: &str) -> String {
+fn sentences<'a>(pods: impl IntoIterator<Item = &'a PodHealth<'a>>, known: &str) -> String {
     let mut groups = BTreeMap::<Cause, Vec<String>>::new();
     for pod in pods {
         for cause in pod
@@ -145,6 +149,10 @@ impl PodHealth<'_> {
     /// Why the pod is down. None if it is healthy, or only starts or stops.
     pub(super) fn fault(&self) -> Option<Cause> {
         self.causes().into_iter().find(|cause| cause.rank < Rank::Reported)
+    }
+
+    fn only_waits(&self) -> bool {
+        self.standing() == Some(Standing::Waiting) && self.fault().is_none()
     }
 
     /// The main cause, and the member's message if it says more.

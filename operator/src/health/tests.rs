@@ -32,6 +32,26 @@ fn causes_never_displace_the_advice_or_its_warning() {
 }
 
 #[test]
+fn a_restore_without_a_backup_does_not_blame_the_members_that_wait_for_it() {
+    let pod = Pod::default();
+    let answer = Answer { standing: Standing::Waiting, message: Some("no quorum"), is_draining: false };
+    let pods = [("waiting", Some(answer)), ("not-started", None)].map(|(name, answer)| PodHealth {
+        name: name.to_owned(),
+        pod: answer.and(Some(&pod)),
+        answer,
+        ..PodHealth::of_pod(&pod, "spec")
+    });
+
+    for (restore, is_blamed) in [(json!({}), false), (json!({"backup": "first"}), true), (json!(null), true)]
+    {
+        let mut status = json!({"restore": restore, "conditions": [{"type": "Ready", "status": "False"}]});
+        causes::add_to_ready(&pods, &mut status);
+        assert_eq!(status.to_string().contains("no quorum"), is_blamed, "{status}");
+        assert!(status.to_string().contains("not-started"), "{status}");
+    }
+}
+
+#[test]
 fn a_lost_writer_is_a_failover_and_a_restarted_one_a_switchover() {
     let mut cluster = galera_cluster::fixture::cluster().settled();
     cluster.lose_host(0);

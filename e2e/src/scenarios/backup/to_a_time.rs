@@ -50,9 +50,11 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
     let mut restore = changes["spec"]["restore"].clone();
     restore["s3"] = bucket.s3();
     restore["backup"] = json!(folder);
-    restore["time"] = json!(time.to_string());
     manifest["metadata"] = changes["metadata"].clone();
     manifest["spec"]["restore"] = restore;
+    reader.try_too_early(manifest.clone()).await?;
+
+    manifest["spec"]["restore"]["time"] = json!(time.to_string());
     reader.save("restored.yaml", &manifest)?;
     reader.follow(BACKUPS, "3. Create it").await?;
 
@@ -124,11 +126,26 @@ impl Reader {
         Ok(self.kubectl.run().args(["exec", "deployment/orders", "--"]).args(psql).text().await?)
     }
 
+    /// `Ready` names the mistake, and nothing that only follows from it.
+    async fn try_too_early(&self, mut manifest: Value) -> Result<()> {
+        manifest["spec"]["restore"]["time"] = json!("2020-01-01T00:00:00+01:00");
+        self.save("early.yaml", &manifest)?;
+        self.kubectl.run().args(["apply", "-f", "early.yaml"]).dir(self.folder.path()).text().await?;
+
+        let read = r#"kubectl get shardeddatabase/restored -o jsonpath='{.status.conditions[?(@.type=="Ready")].message}'"#;
+        until("the refusal", SOON, async || {
+            let message = self.kubectl.shell(read).await?;
+            ensure!(message.contains("time must be after") && !message.contains("restored-"), "{message}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Waits until the present can be restored. Returns the database's folder in the bucket.
     async fn wait_for_point(&self) -> Result<String> {
         let now = Timestamp::now();
         until("a restore point", POINT_DEADLINE, async || {
-            let printed = self.follow(BACKUPS, "1. Read the earliest").await?;
+            let printed = self.follow(BACKUPS, "1. Read the period").await?;
             let [_earliest, latest, backup] = printed.split_whitespace().collect::<Vec<_>>()[..] else {
                 bail!("the command printed {printed:?}");
             };
