@@ -4,6 +4,7 @@ mod faults;
 mod life;
 mod mysql;
 mod placement;
+mod tools;
 mod uploads;
 
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "one of five members is down, and only then replaceAfter is set: the others get three copies of each file";
     "files-zones" = placement::zones, on_kind, exclusive:
         "when hosts get zones, the two copies of every file move to different zones";
+    "files-tools" = tools::with_tls:
+        "with the manual's commands, rclone and restic write to a bucket that requires TLS";
     "files-mysql" = mysql::copied:
         "the tables in a GaleraCluster follow the files; uploads continue while it is away, and it catches up";
 };
