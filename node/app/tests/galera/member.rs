@@ -415,6 +415,7 @@ impl Drop for Cluster {
 
 fn new_address() -> Ipv4Addr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
-    let [own, ..] = std::process::id().to_le_bytes();
-    Ipv4Addr::new(127, 77, own, NEXT.fetch_add(1, Ordering::Relaxed))
+    // Several test programs can run at once.
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    Ipv4Addr::new(127, high | 0x80, low, NEXT.fetch_add(1, Ordering::Relaxed))
 }
