@@ -112,12 +112,44 @@ async fn a_parameter_with_which_no_server_starts_costs_no_copy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_waits_for_a_rewind() {
+    let (mut cluster, link, old) = stop_during_a_rewind().await;
+    link.set(Speed::Full);
+    cluster.shards[0][old].has_ended().await;
+
+    cluster.shards[0][old].start();
+    assert_rewound(&cluster, old).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_signal_interrupts_a_rewind() {
+    let (mut cluster, link, old) = stop_during_a_rewind().await;
+    cluster.shards[0][old].process.signal(Signal::TERM);
+    cluster.shards[0][old].has_ended().await;
+
+    link.set(Speed::Full);
+    copy_after_interruption(cluster, old).await;
+}
+
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_interrupts_a_stalled_rewind() {
+    let (mut cluster, link, old) = stop_during_a_rewind().await;
+    link.set(Speed::Held);
+    tokio::time::timeout(Duration::from_mins(3), cluster.shards[0][old].process.ended()).await.unwrap();
+
+    link.set(Speed::Full);
+    copy_after_interruption(cluster, old).await;
+}
+
+/// The old primary has got a signal, and waits for its rewind over the slow link.
+async fn stop_during_a_rewind() -> (Cluster, Link, usize) {
     let mut cluster = Cluster::new(&Layout::default());
     let mut link = Link::default();
     for instance in &mut cluster.shards[0] {
         instance.advertised = link.to(loopback(instance.port)).await.port();
     }
     cluster.start_all().await;
+    insert(&cluster.session().await, 0..2).await;
     let old = cluster.primary(0).await;
     fail_over(&mut cluster, old).await;
 
@@ -127,11 +159,13 @@ async fn a_stop_waits_for_a_rewind() {
     link.carries_a_transfer().await;
     instance.process.signal(Signal::TERM);
     until("it waits", async || instance.process.output().find("waiting for the rewind")).await;
-    link.set(Speed::Full);
-    instance.has_ended().await;
+    (cluster, link, old)
+}
 
-    instance.start();
-    assert_rewound(&cluster, old).await;
+async fn copy_after_interruption(mut cluster: Cluster, old: usize) {
+    const CAUSE: &str = "a rewind was interrupted";
+    cluster.shards[0][old].expected_copies = &[CAUSE];
+    rejoin(cluster, old, CAUSE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
