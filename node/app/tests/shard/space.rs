@@ -137,10 +137,6 @@ async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_survives_a_statement_larger_than_its_volume_and_a_volume_without_a_free_byte() {
     let mut small = Small::start(2).await;
-    // A full volume gives up the WAL that the other instance needs, and has no room for a rewind.
-    for instance in &mut small.cluster.shards[0] {
-        instance.expected_copies = &["removed that WAL", "has removed WAL", "pg_rewind failed"];
-    }
     small.run(&insert(0, 1000)).await;
     // The manager is too late to cancel it.
     let (primary, session) = (small.cluster.primary(0).await, small.primary().await);
