@@ -37,6 +37,9 @@ impl Member {
 
     async fn kill(self) -> RuntimeSettings {
         self.running.kill().await;
+        // A process that another test is starting shares all open files until it runs its program.
+        let free = until("the data directory is free", async || lock(&self.settings.data).ok()).await;
+        flock(&free, FlockOperation::Unlock).unwrap();
         self.settings
     }
 
