@@ -167,9 +167,8 @@ words! {
             StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster/sizing.md); Ready stays True. \
             SyncCluster: a volume has less than 10 % and less than 1 GiB left; Ready stays True."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
-        ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
-            => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \
-                Deleting its pod lets the other members continue.",
+        ReplicationHeldUp: "Writes wait for a member that cannot keep up, or for a session's lock on that member. Ready stays True."
+            => "See [Replication is held up](operations.md#replication-is-held-up).",
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
             => "[Copy them into InnoDB tables](galera-cluster/operations.md#tables-that-are-not-replicated).",
@@ -248,6 +247,16 @@ words! {
             => "Remove the cause in the message, such as a quota. The expansion then continues.",
         ExpansionNotAllowed: "`storage.maxSize` is set, but the StorageClass does not allow expansion."
             => "Set its `allowVolumeExpansion` if its driver supports that, or [move to another](operations.md#move-to-another-storageclass).",
+        VolumeFailing: "A running member cannot write to its volume, or cannot read from it."
+            => "See [A volume fails](operations.md#a-volume-fails).",
+        DataDamaged: "A database server has found damaged data on its volume. Ready stays True."
+            => "See [Data is damaged](operations.md#data-is-damaged).",
+        ConnectionsExhausted: "A member has used up its connections or a similar limit, and refuses further clients. Ready stays True."
+            => "See [Connections are exhausted](operations.md#connections-are-exhausted).",
+        ReplicaStalled: "A running member has changes to apply, and has made no progress for two minutes."
+            => "See [A replica has stalled](operations.md#a-replica-has-stalled).",
+        RequestsFailing: "Requests of clients keep failing or hanging for another cause. Ready stays True."
+            => "See [Requests keep failing](operations.md#requests-keep-failing).",
     }
 }
 

@@ -11,6 +11,7 @@ pub mod cache;
 pub mod database;
 pub mod dns;
 mod error;
+pub mod findings;
 pub mod galera;
 mod guard;
 pub mod import;
