@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
+use quartet_findings::Findings;
 use quartet_replica::engine::Report;
 use quartet_replica::runtime::{Counted, FSYNC_BUCKETS_US, FsyncTimes};
 use quartet_security::Security;
@@ -49,6 +50,7 @@ impl Metrics {
         role: &dyn Role,
         report: &Report,
         counted: &Counted,
+        findings: &Findings,
         security: &Security,
     ) -> Result<Response, Refusal> {
         let mut now = Registry::default();
@@ -62,6 +64,7 @@ impl Metrics {
         register_size(&mut now, report);
         register_counters(&mut now, counted);
         register_process(&mut now);
+        findings.register(&mut now);
         metrics::register_logins(&mut now);
         metrics::register_tls(&mut now, security);
         metrics::answer(&[&now])

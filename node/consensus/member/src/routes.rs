@@ -94,5 +94,5 @@ async fn ready(State(served): State<Arc<Served>>) -> Result<&'static str, Refusa
 
 async fn metrics(State(served): State<Arc<Served>>) -> Result<Response, Refusal> {
     let (report, counted) = (served.shell.report().await, served.shell.counted());
-    served.metrics.answer(&*served.role, &report, &counted, &served.security)
+    served.metrics.answer(&*served.role, &report, &counted, served.shell.findings(), &served.security)
 }

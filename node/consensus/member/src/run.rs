@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join_all, join4};
+use futures::future::{OptionFuture, join_all, join5};
 use quartet_backup::Backups;
 use quartet_client::recovery::CLUSTER_FILE;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
@@ -125,7 +125,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let replica = RuntimeSettings {
         name: settings.cluster.clone(),
         ordinal: settings.ordinal,
-        data: settings.data,
+        data: settings.data.clone(),
         listen: settings.listen,
         peers: settings.peers,
         security: settings.security.clone(),
@@ -153,11 +153,12 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let restore =
         restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
     let follow = OptionFuture::from(cluster_file.map(|file| newest_cluster::follow(file, shell.clone())));
-    let work = join4(
+    let work = join5(
         follow,
         Arc::clone(&role).work(),
         OptionFuture::from(restore),
         shell.catch_up_and_take_share(handle),
+        shell.findings().clone().probe_volume(settings.data),
     );
     let work = tokio::spawn(work.map(drop));
     let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quartet_backup::Backups;
+use quartet_findings::Findings;
 use quartet_raft::Role;
 use quartet_replica::GroupId;
 use quartet_replica::runtime::Handle;
@@ -33,6 +34,7 @@ struct Inner {
     about: About,
     member: Arc<dyn Member>,
     readiness: Readiness,
+    findings: Findings,
     traffic: Traffic,
     draining: Draining,
     /// Only after the start. If lagging made members not ready later, load would empty the Service.
@@ -56,6 +58,7 @@ impl Shell {
             about,
             member,
             readiness: Readiness::default(),
+            findings: Findings::default(),
             traffic: Traffic::default(),
             draining: Draining::default(),
             is_catching_up: AtomicBool::new(false),
@@ -66,6 +69,11 @@ impl Shell {
 
     pub fn about(&self) -> &About {
         &self.0.about
+    }
+
+    /// The faults that this member reports about itself.
+    pub fn findings(&self) -> &Findings {
+        &self.0.findings
     }
 
     /// What to tell clients while the cluster waits for its restore from a backup.

@@ -44,7 +44,7 @@ pub(crate) fn router(
     role: Arc<dyn Role>,
     backups: Router,
 ) -> Router {
-    let own = Arc::clone(&role).admin_routes().merge(backups);
+    let own = Arc::clone(&role).admin_routes().merge(backups).merge(shell.findings().routes());
     let routes = Router::new()
         .route("/v1/member", get(report))
         .route("/v1/found", post(found))
