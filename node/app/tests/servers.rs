@@ -7,6 +7,7 @@ mod applications;
 mod bucket;
 mod bucket_certificates;
 mod bucket_policy;
+mod dashboards;
 #[cfg(feature = "long")]
 mod dev;
 mod faulty_bucket;

@@ -7,6 +7,7 @@ mod busy;
 #[cfg(feature = "long")]
 mod compared;
 mod corpus;
+mod dashboard;
 mod gcache;
 mod import;
 #[cfg(feature = "long")]

@@ -24,7 +24,7 @@ pub(crate) struct Instance {
     /// The port that it tells the others. A test can put a relay there.
     pub(crate) advertised: u16,
     admin: u16,
-    http: u16,
+    pub(super) http: u16,
     /// The manager.
     pub(crate) process: Process,
     /// The test fails if a full copy replaces its data for a cause that contains none of these texts.

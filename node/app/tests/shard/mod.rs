@@ -6,6 +6,7 @@ mod backups;
 mod bank;
 mod cluster;
 mod commits;
+mod dashboard;
 mod elections;
 mod faults;
 mod instance;

@@ -1,0 +1,1 @@
+//! The dashboard of a ShardedDatabase under a known load.
