@@ -133,6 +133,43 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: syncing data to disk takes more than 0.5 s"
+      - alert: QuartetVolumeFailing
+        # A single error raises a finding for 75 s, so these alerts wait longer than that.
+        expr: member_finding{reason="VolumeFailing"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: its volume fails"
+      - alert: QuartetDataDamaged
+        expr: member_finding{reason="DataDamaged"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: its server has found damaged data"
+      - alert: QuartetConnectionsExhausted
+        expr: member_finding{reason="ConnectionsExhausted"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: has reached a limit, and refuses clients"
+      - alert: QuartetReplicationHeldUp
+        expr: member_finding{reason="ReplicationHeldUp"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: holds up the writes of other members"
+      - alert: QuartetReplicaStalled
+        expr: member_finding{reason="ReplicaStalled"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: has stopped applying changes"
+      - alert: QuartetRequestsFailing
+        expr: member_finding{reason="RequestsFailing"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: requests of its clients keep failing"
   - name: quartet-synccluster
     rules:
       - alert: QuartetQueueRedeliveries

@@ -496,3 +496,39 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuartetStorageNamesFilling",severity="warning",namespace="shop",pod="demo-0"}', value: 1}
           - {labels: '{alertname="QuartetStorageOutOfSpace",severity="critical",namespace="shop",pod="demo-0"}', value: 1}
+
+  - name: running members report lasting faults
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-0",reason="VolumeFailing"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-1",reason="DataDamaged"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-2",reason="ConnectionsExhausted"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-3",reason="ReplicationHeldUp"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-4",reason="ReplicaStalled"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-5",reason="RequestsFailing"}', values: '0x5 1x10 0x45'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="QuartetVolumeFailing",severity="critical",namespace="shop",pod="demo-0"}', value: 1}
+          - {labels: '{alertname="QuartetDataDamaged",severity="critical",namespace="shop",pod="demo-1"}', value: 1}
+          - {labels: '{alertname="QuartetConnectionsExhausted",severity="critical",namespace="shop",pod="demo-2"}', value: 1}
+          - {labels: '{alertname="QuartetReplicationHeldUp",severity="critical",namespace="shop",pod="demo-3"}', value: 1}
+          - {labels: '{alertname="QuartetReplicaStalled",severity="warning",namespace="shop",pod="demo-4"}', value: 1}
+          - {labels: '{alertname="QuartetRequestsFailing",severity="critical",namespace="shop",pod="demo-5"}', value: 1}
+
+  - name: running members report faults for 75 s
+    interval: 15s
+    input_series:
+      - {series: quartet_leader, values: '1x240'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-0",reason="VolumeFailing"}', values: '0x19 1x5 0x214'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-1",reason="DataDamaged"}', values: '0x19 1x5 0x214'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-2",reason="ConnectionsExhausted"}', values: '0x19 1x5 0x214'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-3",reason="ReplicationHeldUp"}', values: '0x19 1x5 0x214'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-4",reason="ReplicaStalled"}', values: '0x19 1x5 0x214'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-5",reason="RequestsFailing"}', values: '0x19 1x5 0x214'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
