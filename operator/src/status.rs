@@ -147,7 +147,9 @@ pub fn not_running(hibernated: bool, founded: bool) -> Option<(Reason, &'static 
 }
 
 fn accepted(faults: &[Fault]) -> Observation {
-    match faults.first() {
+    // A missing Secret may be about to arrive, so any other fault gives the reason.
+    let lasting = faults.iter().find(|fault| fault.reason != Reason::SecretNotFound);
+    match lasting.or(faults.first()) {
         None => Observation::new(Type::Accepted, true, Reason::SpecAccepted, "The spec is in effect."),
         Some(first) => Observation::new(Type::Accepted, false, first.reason, describe(faults)),
     }

@@ -263,7 +263,7 @@ async fn report<K: Kind>(
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
     let news = Box::pin(add_health(ctx, situation, &before, &mut next)).await;
-    stalled::report(&mut next, situation.inputs.now);
+    let stalls_after = stalled::report(&mut next, situation.inputs.now);
     problem::report(&mut next);
     class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
     Box::pin(volumes::expand(ctx, situation, &mut next)).await;
@@ -286,12 +286,9 @@ async fn report<K: Kind>(
     // Failed steps are retried with backoff. If only a child failed, the other steps keep their interval.
     let pace =
         situation.plan.recheck_after.filter(|_| outcome.failure.is_none() || situation.plan.has_steps());
+    let usual = pace.into_iter().chain(again).filter(|_| !outcome.steps_failed && written.is_ok());
     Ok(Done {
-        recheck_after: pace
-            .into_iter()
-            .chain(again)
-            .min()
-            .filter(|_| !outcome.steps_failed && written.is_ok()),
+        recheck_after: usual.chain(stalls_after).min(),
         refused,
         failure: outcome.failure.or(written.err()),
     })
