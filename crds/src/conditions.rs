@@ -47,7 +47,7 @@ words! {
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
         SchemaApplied: "GaleraCluster: databases and users match the spec.",
         WriterRequired: "GaleraCluster: the applications that use certain sequences must all connect to `NAME-writer`. Absent otherwise. Ready does not depend on it.",
-        Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects.",
+        Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects. A missing Secret counts only after two minutes.",
         Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
         VolumesCannotGrow: "With `storage.maxSize`: a volume cannot [grow](operations.md#let-volumes-grow). Absent otherwise. Ready does not depend on it.",
     }
@@ -243,8 +243,8 @@ words! {
             => "To give up that backup, run `kubectl quartet restart`.",
         MaxSizeReached: "A volume is 80 % full, and has reached `storage.maxSize`."
             => "Increase that, or delete data.",
-        ExpansionFailed: "The API server refuses a larger claim, or the volume or its file system has not followed it."
-            => "Remove the cause in the message, such as a quota. The expansion then continues.",
+        ExpansionFailed: "The API server or the storage driver refuses a larger claim, or the volume or its file system has not followed it."
+            => "Remove the cause in the message, such as a quota. The expansion then continues. See [If a volume cannot grow](operations.md#if-a-volume-cannot-grow).",
         ExpansionNotAllowed: "`storage.maxSize` is set, but the StorageClass does not allow expansion."
             => "Set its `allowVolumeExpansion` if its driver supports that, or [move to another](operations.md#move-to-another-storageclass).",
         VolumeFailing: "A running member cannot write to its volume, or cannot read from it."

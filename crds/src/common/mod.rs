@@ -167,8 +167,8 @@ pub struct StorageSpec {
     /// Can be increased if the StorageClass allows expansion, never decreased.
     #[serde(default = "default_size")]
     pub size: Bytes,
-    /// If set, volumes that are 80 % full grow by a quarter, up to this size. The StorageClass must allow expansion.
-    /// Not for a SyncCluster.
+    /// If set, volumes that are 80 % full grow by a quarter or more, up to this size. The StorageClass must allow
+    /// expansion. Not for a SyncCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_size: Option<Bytes>,
     /// StorageClass of the volumes. Default: the cluster's default class. A change applies to new claims:
