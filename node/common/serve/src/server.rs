@@ -16,10 +16,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quartet_security::{Port, Security, Stream};
+use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
 use tokio::io::AsyncRead;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::timeouts::{self, Timeouts};
@@ -29,6 +30,7 @@ pub const OPERATORS_CONNECTIONS_MAX: usize = 64;
 /// How long a client may still send after the last answer.
 const LINGER: Duration = Duration::from_secs(10);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// A connection keeps its buffer while it is idle. Also limits the headers of a request.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -49,14 +51,26 @@ impl Hangup {
 pub struct Bounded {
     listener: TcpListener,
     places: Arc<Semaphore>,
+    connections_max: usize,
+    shortages: watch::Sender<Option<Shortage>>,
     tls: (Security, Port),
+}
+
+/// Why a port accepts no connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// The port has its maximum number of connections, which is this one.
+    Connections(usize),
+    /// The process or the system has its maximum number of open files.
+    Files,
 }
 
 impl Bounded {
     pub async fn bind(address: SocketAddr, connections_max: usize) -> Result<Self, ListenError> {
         let listener = TcpListener::bind(address).await.map_err(|source| ListenError { address, source })?;
         let places = Arc::new(Semaphore::new(connections_max));
-        Ok(Self { listener, places, tls: (Security::default(), Port::Clients) })
+        let shortages = watch::Sender::new(None);
+        Ok(Self { listener, places, connections_max, shortages, tls: (Security::default(), Port::Clients) })
     }
 
     /// Accepts TLS, too. [`access::guard`](crate::access::guard) refuses requests.
@@ -69,6 +83,25 @@ impl Bounded {
     pub fn port(&self) -> u16 {
         // Cannot fail: the socket is bound.
         self.listener.local_addr().map_or(0, |address| address.port())
+    }
+
+    /// Notifies at least once a second while the port accepts no connection. The value is the latest reason.
+    pub fn shortages(&self) -> watch::Receiver<Option<Shortage>> {
+        self.shortages.subscribe()
+    }
+
+    /// Waits until the port may have another connection. The semaphore is never closed, so there is always a permit.
+    async fn place(&self) -> Option<OwnedSemaphorePermit> {
+        loop {
+            if self.places.available_permits() == 0 {
+                self.shortages.send_replace(Some(Shortage::Connections(self.connections_max)));
+            }
+
+            let place = Arc::clone(&self.places).acquire_owned();
+            if let Ok(place) = tokio::time::timeout(REPORT_AGAIN_AFTER, place).await {
+                return place.ok();
+            }
+        }
     }
 }
 
@@ -115,14 +148,12 @@ impl Server {
 
 /// Runs until shutdown, and until all requests are answered. If dropped, it closes all connections.
 async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish: watch::Receiver<bool>) {
-    let Bounded { listener, places, tls } = bounded;
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
         let accepted = async {
-            // The semaphore is never closed, so this cannot fail.
-            let place = Arc::clone(&places).acquire_owned().await.ok();
-            listener.accept().await.map(|(stream, from)| (stream, from, place))
+            let place = bounded.place().await;
+            bounded.listener.accept().await.map(|(stream, from)| (stream, from, place))
         };
         let accepted = tokio::select! {
             accepted = accepted => accepted,
@@ -131,7 +162,7 @@ async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish:
         match accepted {
             Ok((stream, from, place)) => {
                 let connection =
-                    connection(stream, from, tls.clone(), router.clone(), timeouts, finish.clone());
+                    connection(stream, from, bounded.tls.clone(), router.clone(), timeouts, finish.clone());
                 connections.spawn(async move {
                     connection.await;
                     drop(place);
@@ -141,11 +172,14 @@ async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish:
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections");
+                if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) {
+                    bounded.shortages.send_replace(Some(Shortage::Files));
+                }
                 tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
             }
         }
     }
-    drop(listener);
+    drop(bounded);
     while connections.join_next().await.is_some() {}
 }
 
