@@ -7,7 +7,7 @@ crds:
   # -- Install and upgrade the CRDs with this chart. If false, apply them yourself: kubectl apply -f crds/
   # Existing CRDs that do not belong to the release are not changed; the notes after the installation explain how to upgrade them.
   enabled: true
-  # -- Keep the CRDs when the release is uninstalled. If false, all resources of these kinds are deleted, too.
+  # -- Keep the CRDs when the release is uninstalled, or pruned by Argo CD or Flux. If false, all resources of these kinds are deleted, too.
   keep: true
 
 image:
@@ -168,6 +168,9 @@ metrics:
     interval: 30s
     # -- Labels that your Prometheus uses to select PodMonitors.
     labels: {}
+    # -- Namespaces that each get a PodMonitor for their own pods, as OpenShift's Prometheus needs it. They must exist.
+    # Default: one PodMonitor in the release's namespace, for all watched namespaces.
+    namespaces: []
   alerts:
     # -- Create a PrometheusRule with the alerts of docs/alerts.md. Requires the same CRDs.
     enabled: false

@@ -13,7 +13,12 @@ types. They are passed on as text: through fromYaml and toYaml their large integ
 {{- if not (has $metadata.name $foreign) }}
 {{- $added := include "quartet.labels" $ | nindent 4 | printf "  labels:%s" }}
 {{- if $.Values.crds.keep }}
-{{- $added = printf "%s\n  annotations:\n    helm.sh/resource-policy: keep" $added }}
+{{- /* Deleting a CRD deletes its resources. Helm's annotation does not stop the pruning of Argo CD and Flux. */}}
+{{- $kept := dict
+  "helm.sh/resource-policy" "keep"
+  "argocd.argoproj.io/sync-options" "Prune=false,Delete=false"
+  "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
+{{- $added = toYaml $kept | nindent 4 | printf "%s\n  annotations:%s" $added }}
 {{- end }}
 ---
 {{ regexReplaceAllLiteral "(?m)^metadata:$" ($text | trimPrefix "---\n") (printf "metadata:\n%s" $added) }}

@@ -18,6 +18,13 @@ spec:
   {{- if hasPrefix "absent(" $rule.expr }}
   {{- $_ := set $rule.labels "namespace" $.Release.Namespace }}
   {{- end }}
+  {{- /* The operator of another release must not hide that this one is down. The ServiceMonitor adds both labels. */}}
+  {{- if and (eq $rule.alert "QuartetOperatorInactive") $.Values.metrics.serviceMonitor.enabled }}
+  {{- $service := printf "%s-metrics" (include "quartet.name" $) }}
+  {{- $own := printf "quartet_leader{namespace=%q, service=%q}" $.Release.Namespace $service }}
+  {{- $_ := set $rule "expr" (replace "quartet_leader" $own $rule.expr) }}
+  {{- $_ := set $rule.labels "service" $service }}
+  {{- end }}
   {{- if $runbooks }}
   {{- $_ := set $rule.annotations "runbook_url" (printf "%s#%s" $runbooks (lower $rule.alert)) }}
   {{- end }}

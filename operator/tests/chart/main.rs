@@ -16,6 +16,8 @@ mod network_plugins;
 #[cfg(test)]
 mod network_policy;
 #[cfg(test)]
+mod platform_tools;
+#[cfg(test)]
 mod reachability;
 #[cfg(test)]
 mod release;

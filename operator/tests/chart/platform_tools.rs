@@ -1,0 +1,1 @@
+//! What Argo CD, Flux, OpenShift and several releases need from the chart.
