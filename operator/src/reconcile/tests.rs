@@ -12,6 +12,7 @@ mod expansion;
 mod foreign_objects;
 mod health;
 mod histories;
+mod late_secrets;
 mod namespace;
 mod refusals;
 mod resource;

@@ -1,0 +1,1 @@
+//! A Secret that another tool creates after the resource.
