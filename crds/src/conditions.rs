@@ -340,6 +340,14 @@ pub fn find(conditions: &[Condition], r#type: Type) -> Option<&Condition> {
     conditions.iter().find(|condition| condition.type_ == r#type.as_str())
 }
 
+/// Whether `Ready` or `Available` is True, or is False only because of a fault that a running member reports about itself.
+///
+/// Such findings only inform. Whatever acts or waits asks this, so that a fault does not hold up its own cure.
+pub fn holds_apart_from_findings(condition: &Condition) -> bool {
+    let findings = [Reason::VolumeFailing, Reason::ReplicaStalled];
+    condition.status == "True" || findings.iter().any(|reason| condition.reason == reason.as_str())
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Write;
