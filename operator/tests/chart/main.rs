@@ -6,6 +6,8 @@ mod console;
 #[cfg(test)]
 mod crds;
 #[cfg(test)]
+mod dashboards;
+#[cfg(test)]
 mod galera_network;
 #[cfg(test)]
 mod helm;
