@@ -14,6 +14,7 @@ mod faulty_bucket;
 mod galera;
 mod listed_backups;
 mod raft_backups;
+mod raft_findings;
 mod recovery;
 mod redis;
 mod released;
