@@ -9,6 +9,7 @@ mod commits;
 mod dashboard;
 mod elections;
 mod faults;
+mod findings;
 mod instance;
 mod journal;
 mod logs;
