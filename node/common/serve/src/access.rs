@@ -94,6 +94,27 @@ pub fn refusal(security: &Security, audience: Audience, request: &Request) -> Op
     }
 }
 
+/// Whether a request for an [`OPEN`] path may see what only clients may read. The request is answered either way, so
+/// only a token that is shown and not accepted counts as a refused login.
+pub fn may_read(security: &Security, request: &Request) -> bool {
+    let state = security.now();
+    if !state.needs_token() {
+        return true;
+    }
+    let Some(given) = token::bearer(request.headers().get(header::AUTHORIZATION)) else { return false };
+
+    let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
+    let cause = if !security.admits(peer, Port::Clients) {
+        logins::NO_TLS
+    } else if state.token(given).is_none() {
+        logins::WRONG_SECRET
+    } else {
+        return true;
+    };
+    logins::record_refusal(Protocol::Http, client_address(request), None, cause);
+    false
+}
+
 /// None if the request has not come through a [`Server`].
 pub fn client_address(request: &Request) -> Option<SocketAddr> {
     request.extensions().get::<ConnectInfo<SocketAddr>>().map(|from| from.0)

@@ -3,9 +3,10 @@
 use std::time::Duration;
 use std::{fmt, fs};
 
+use axum::http::StatusCode;
 use axum::response::Response;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
@@ -22,6 +23,7 @@ use crate::Role;
 /// Half a millisecond to 16 s: from one fsync on a good disk to an election and a retry.
 const SECONDS: [f64; 16] =
     [0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 4.0, 8.0, 16.0];
+const STATUS_CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfOperation {
@@ -32,12 +34,15 @@ struct OfOperation {
 #[derive(Debug)]
 pub(crate) struct Metrics {
     request_seconds: Family<OfOperation, Histogram>,
+    /// In the order of [`STATUS_CLASSES`].
+    responses: [Counter; 4],
 }
 
 impl Metrics {
     pub(crate) fn new() -> Self {
         Self {
             request_seconds: Family::new_with_constructor((|| Histogram::new(SECONDS)) as fn() -> Histogram),
+            responses: Default::default(),
         }
     }
 
@@ -45,21 +50,28 @@ impl Metrics {
         self.request_seconds.get_or_create(&OfOperation { operation }).observe(time.as_secs_f64());
     }
 
+    pub(crate) fn answered(&self, status: StatusCode) {
+        let class = usize::from(status.as_u16() / 100).clamp(2, 5);
+        self.responses[class - 2].inc();
+    }
+
+    /// Adds the other metrics to those in `now`.
     pub(crate) fn answer(
         &self,
+        mut now: Registry,
         role: &dyn Role,
         report: &Report,
         counted: &Counted,
         findings: &Findings,
         security: &Security,
     ) -> Result<Response, Refusal> {
-        let mut now = Registry::default();
         role.register(report, &mut now);
         now.register(
             "request_seconds",
             "Duration of requests by operation, including waiting",
             self.request_seconds.clone(),
         );
+        self.register_responses(&mut now);
         register_groups(&mut now, role.group_word(), report);
         register_size(&mut now, report);
         register_counters(&mut now, counted);
@@ -68,6 +80,15 @@ impl Metrics {
         metrics::register_logins(&mut now);
         metrics::register_tls(&mut now, security);
         metrics::answer(&[&now])
+    }
+
+    /// Each class has a series from the start, so that the first error is an increase.
+    fn register_responses(&self, now: &mut Registry) {
+        let responses = Family::<[(&'static str, &'static str); 1], Counter>::default();
+        for (class, count) in STATUS_CLASSES.into_iter().zip(&self.responses) {
+            responses.get_or_create(&[("class", class)]).inc_by(count.get());
+        }
+        now.register("http_responses", "Answers to clients, by the class of their status", responses);
     }
 }
 

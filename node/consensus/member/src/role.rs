@@ -64,6 +64,9 @@ pub trait Role: Send + Sync + 'static {
     /// Adds the role's metrics. Called each time that metrics are read.
     fn register(&self, _report: &Report, _registry: &mut Registry) {}
 
+    /// Adds the metrics that need a query. Without `may_read`, they must not show users' names or data.
+    async fn register_queried(&self, _may_read: bool, _registry: &mut Registry) {}
+
     /// Result of `/readyz` while the member is not draining.
     async fn ready(&self, shell: &Shell) -> Result<(), String> {
         shell.serves_and_votes(self.group_word()).await

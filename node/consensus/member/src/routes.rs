@@ -9,6 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
+use prometheus_client::registry::Registry;
 use quartet_security::Security;
 use quartet_serve::access::{self, Audience};
 use quartet_serve::{Refusal, routes};
@@ -59,7 +60,10 @@ async fn admit(
     }
 
     match access::refusal(&served.security, Audience::Clients, &request) {
-        Some(refusal) => refusal,
+        Some(refusal) => {
+            served.metrics.answered(refusal.status());
+            refusal
+        }
         None => traffic::measure(State(served), request, next).await,
     }
 }
@@ -92,7 +96,18 @@ async fn ready(State(served): State<Arc<Served>>) -> Result<&'static str, Refusa
     }
 }
 
-async fn metrics(State(served): State<Arc<Served>>) -> Result<Response, Refusal> {
+async fn metrics(State(served): State<Arc<Served>>, request: Request) -> Result<Response, Refusal> {
+    let may_read = access::may_read(&served.security, &request);
+    let mut queried = Registry::default();
+    served.role.register_queried(may_read, &mut queried).await;
+
     let (report, counted) = (served.shell.report().await, served.shell.counted());
-    served.metrics.answer(&*served.role, &report, &counted, served.shell.findings(), &served.security)
+    served.metrics.answer(
+        queried,
+        &*served.role,
+        &report,
+        &counted,
+        served.shell.findings(),
+        &served.security,
+    )
 }

@@ -72,6 +72,7 @@ pub(crate) async fn measure(State(served): State<Arc<Served>>, request: Request,
     let under_way = UnderWay::begin(served.shell.clone());
     let mut response = next.run(request).await;
     served.metrics.took(operation, began.elapsed());
+    served.metrics.answered(response.status());
     if served.shell.is_draining() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }

@@ -364,6 +364,9 @@ pub struct Status {
     /// Number of waiting consumers.
     #[prost(uint64, tag = "7")]
     pub waiting: u64,
+    /// When its oldest message was published. None if it is empty.
+    #[prost(uint64, optional, tag = "8")]
+    pub oldest_published_at_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

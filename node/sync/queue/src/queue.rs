@@ -313,6 +313,7 @@ impl Queue {
             dead_lettered: 0,
             bytes: self.bytes,
             waiting: self.waits.len() as u64,
+            oldest_published_at_ms: self.messages.iter().next().map(|(_, oldest)| oldest.published_at_ms),
         }
     }
 }

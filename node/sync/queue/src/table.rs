@@ -119,6 +119,11 @@ impl Table {
         self.ledger.delivered = self.ledger.delivered.max(number);
     }
 
+    /// Number of queues, including dead-letter queues.
+    pub fn count(&self) -> u64 {
+        self.queues.len() as u64
+    }
+
     /// Number of messages in flight.
     pub fn in_flight(&self) -> u64 {
         self.ledger.in_flight

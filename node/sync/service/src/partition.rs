@@ -211,6 +211,7 @@ impl Partition {
         self.gauges.durable_bytes.store(self.durable.bytes(), Ordering::Relaxed);
         self.gauges.locks_held.store(self.locks.held() as u64, Ordering::Relaxed);
         self.gauges.locks_waiting.store(self.locks.waiting() as u64, Ordering::Relaxed);
+        self.gauges.queues.store(self.queues.count(), Ordering::Relaxed);
         self.gauges.queues_in_flight.store(self.queues.in_flight(), Ordering::Relaxed);
         self.gauges.queues_bytes.store(self.queues.bytes(), Ordering::Relaxed);
         self.gauges.queues_redriving.store(self.queues.redriving(), Ordering::Relaxed);

@@ -10,6 +10,7 @@ use quartet_redis::durable;
 pub struct Gauges {
     pub locks_held: AtomicU64,
     pub locks_waiting: AtomicU64,
+    pub queues: AtomicU64,
     pub queues_in_flight: AtomicU64,
     pub queues_bytes: AtomicU64,
     /// Declared queues with dead letters to move.

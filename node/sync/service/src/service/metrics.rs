@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use quartet_cache as cache;
 use quartet_queue as queue;
 use quartet_raft::Role;
 use quartet_redis::Reply;
+use quartet_redis::command::Step;
 use quartet_replica::engine::Report;
 
 use super::cache::Counts;
@@ -48,6 +51,9 @@ pub(super) struct Metrics {
     queue_redeliver: Counter,
     cache_put: Counter,
     cache_get: Labelled,
+    cache_reads: Labelled,
+    redis_commands: Counter,
+    redis_seconds: Histogram,
     redis_errors: Labelled,
 }
 
@@ -61,6 +67,10 @@ impl Metrics {
             queue_redeliver: Counter::default(),
             cache_put: Counter::default(),
             cache_get: counters("hit", &["true", "false"]),
+            cache_reads: counters("found", &["true", "false"]),
+            redis_commands: Counter::default(),
+            // 31 µs to 8 s.
+            redis_seconds: Histogram::new(exponential_buckets(0.000_031_25, 2.0, 19)),
             redis_errors: counters("code", &REDIS_CODES),
         }
     }
@@ -109,13 +119,44 @@ impl Metrics {
     pub(super) fn cache_hits(&self, hits: u64) {
         if hits > 0 {
             self.cache_get.get_or_create(&[("hit", "true")]).inc_by(hits);
+            self.keys_read(true, hits);
         }
+    }
+
+    pub(super) fn keys_read(&self, found: bool, reads: u64) {
+        if reads > 0 {
+            self.cache_reads.get_or_create(&[("found", if found { "true" } else { "false" })]).inc_by(reads);
+        }
+    }
+
+    /// Counts the reads among steps that a home has run. This member sees only their replies.
+    pub(super) fn keys_read_at_home<'a>(&self, steps: impl IntoIterator<Item = &'a Step>, replies: &[Reply]) {
+        let mut found = 0;
+        let mut missing = 0;
+        for (step, reply) in steps.into_iter().zip(replies) {
+            match shows_key(step, reply) {
+                Some(true) => found += 1,
+                Some(false) => missing += 1,
+                None => {}
+            }
+        }
+
+        self.keys_read(true, found);
+        self.keys_read(false, missing);
     }
 
     /// Reads and writes that their home has done in one run.
     pub(super) fn cache_run(&self, reads: u64, puts: u64) {
         self.cache_get.get_or_create(&[("hit", "false")]).inc_by(reads);
         self.cache_put.inc_by(puts);
+    }
+
+    /// For replies that are sent together. Timing each command would slow down pipelines.
+    pub(super) fn redis_answered(&self, commands: u64, took: Duration) {
+        if commands > 0 {
+            self.redis_commands.inc_by(commands);
+            self.redis_seconds.observe(took.as_secs_f64());
+        }
     }
 
     pub(super) fn redis_replied(&self, reply: &Reply) {
@@ -172,6 +213,8 @@ impl Metrics {
         registry.register("cache_put", "Values written through this member", self.cache_put.clone());
         let help = "Reads answered by this member; hit: whether it had the value in its own cache";
         registry.register("cache_get", help, self.cache_get.clone());
+        let help = "Reads of keys through this member; found: whether the key existed";
+        registry.register("cache_reads", help, self.cache_reads.clone());
         let help = "Cache lines of this member that were invalidated by a write";
         registry.register("cache_inval", help, ConstCounter::new(invalidated));
         let help = "Cached values, in the partitions that this member leads";
@@ -180,8 +223,28 @@ impl Metrics {
         registry.register("cache_bytes", help, ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX)));
         let help = "Values that this member dropped to make room, in the partitions that it led";
         registry.register("cache_evictions", help, ConstCounter::new(evictions));
+
+        registry.register(
+            "redis_commands",
+            "Redis commands that this member answered",
+            self.redis_commands.clone(),
+        );
+        let help =
+            "Time until the replies to Redis commands were ready; replies that are sent together count once";
+        registry.register("redis_command_seconds", help, self.redis_seconds.clone());
         let help = "Errors that this member sent to Redis clients, by code";
         registry.register("redis_errors", help, self.redis_errors.clone());
+    }
+}
+
+/// Whether the step's key existed. None if the step is no read, or if its reply need not show that, as with `HGET`.
+fn shows_key(step: &Step, reply: &Reply) -> Option<bool> {
+    let is_get = || ["get", "getex", "getdel"].iter().any(|name| step.is(name));
+    match reply {
+        Reply::Bulk(_) if is_get() => Some(true),
+        Reply::Nil(()) if is_get() => Some(false),
+        Reply::Integer(count) if step.is("exists") => Some(*count > 0),
+        _ => None,
     }
 }
 

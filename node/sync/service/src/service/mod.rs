@@ -59,6 +59,7 @@ pub struct Service {
     /// One for each partition.
     gauges: Vec<Arc<Gauges>>,
     metrics: Metrics,
+    queue_metrics: queues::metrics::QueueMetrics,
     cache: cache::Runtime,
     channels: Arc<channels::Channels>,
     redis: redis::Clients,
@@ -92,6 +93,7 @@ impl Service {
             replicated,
             gauges,
             metrics: Metrics::new(),
+            queue_metrics: queues::metrics::QueueMetrics::default(),
             cache,
             channels,
             redis,
@@ -156,6 +158,10 @@ impl Role for Service {
         self.metrics.register(report, &self.gauges, self.cache.counted(), registry);
         self.register_redis(registry);
         self.transit.register(registry);
+    }
+
+    async fn register_queried(&self, may_read: bool, registry: &mut Registry) {
+        self.register_queues(may_read, registry).await;
     }
 
     async fn complete_report(&self, report: &mut MemberReport) {

@@ -106,6 +106,9 @@ async fn read(
         outcome = service.cache.get(&key, with_margin(bytes)).await;
     }
     service.metrics.cache_read(&outcome);
+    if matches!(outcome, Outcome::Found(_) | Outcome::Missing) {
+        service.metrics.keys_read(matches!(outcome, Outcome::Found(_)), 1);
+    }
     let Outcome::Found(Found { value, version, state, .. }) = outcome else { return Err(refusal(&outcome)) };
     if is_collection(&value) {
         return Err(Refusal::bad_request(format!(

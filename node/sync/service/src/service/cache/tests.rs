@@ -50,6 +50,8 @@ async fn values_are_put_read_and_deleted() {
     // Hits: after each put. Misses: after the deletion, and after the repeated write, which drops the line.
     let reads = [r#"cache_get_total{hit="true"}"#, r#"cache_get_total{hit="false"}"#].map(count);
     assert_eq!(reads, [2, 2], "{metrics}");
+    let found = [r#"cache_reads_total{found="true"}"#, r#"cache_reads_total{found="false"}"#].map(count);
+    assert_eq!(found, [3, 1], "{metrics}");
 }
 
 #[tokio::test]

@@ -76,7 +76,8 @@ pub(super) fn settled(settled: &quartet_queue::Settled, asked: usize) -> Result<
 }
 
 pub(super) fn status(status: quartet_queue::Status) -> QueueStatus {
-    let quartet_queue::Status { queue, ready, in_flight, delayed, dead_lettered, bytes, waiting } = status;
+    let quartet_queue::Status { queue, ready, in_flight, delayed, dead_lettered, bytes, waiting, .. } =
+        status;
     QueueStatus { queue, ready, in_flight, delayed, dead_lettered, bytes, waiting }
 }
 

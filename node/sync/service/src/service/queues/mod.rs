@@ -2,6 +2,7 @@
 
 mod answer;
 pub(super) mod delivery;
+pub(super) mod metrics;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -132,6 +133,12 @@ impl Replicated {
     }
 }
 
+/// The wall clock, for the times of messages.
+pub(super) fn now_ms() -> u64 {
+    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+}
+
 fn queue_answer(answer: partition::answer::Kind) -> Result<reply::Kind, NotExecuted> {
     match answer {
         partition::answer::Kind::Queue(quartet_queue::Answer { kind: Some(kind) }) => Ok(kind),
@@ -149,11 +156,10 @@ async fn publish(
     let messages = request::messages(asked)?;
 
     let group = service.replicated.group_of_queue(&queue)?;
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let publish = command::Kind::Publish(quartet_queue::Publish {
         queue: queue.clone(),
         messages,
-        published_at_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
+        published_at_ms: now_ms(),
         bytes_max: service.settings.queue.bytes_max,
     });
     match service.replicated.queue(group, publish, key, TIMEOUT).await? {

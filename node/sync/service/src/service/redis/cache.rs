@@ -145,7 +145,15 @@ impl Work<'_> {
     /// Turns the outcome of a read, a plain write or a program into replies.
     fn conclude(&self, service: &Service, outcome: Outcome) -> Result<Attempt, Reply> {
         match outcome {
-            Outcome::Found(_) | Outcome::Missing => Ok(self.answer_from_line(value(service, outcome)?)),
+            Outcome::Found(_) | Outcome::Missing => {
+                let line = value(service, outcome)?;
+                let found = line.is_some();
+                let attempt = self.answer_from_line(line);
+                if let Attempt::Done(replies) = &attempt {
+                    service.metrics.keys_read(found, replies.len() as u64);
+                }
+                Ok(attempt)
+            }
             Outcome::Written { existed, .. } if self.steps.iter().all(|step| step.is("del")) => {
                 Ok(Attempt::Done(vec![Reply::Integer(existed.into())]))
             }
@@ -153,7 +161,13 @@ impl Work<'_> {
                 service.metrics.cache_written();
                 Ok(Attempt::Done(vec![Reply::ok()]))
             }
-            Outcome::Updated(answer) => decode_answer(answer),
+            Outcome::Updated(answer) => {
+                let attempt = decode_answer(answer)?;
+                if let Attempt::Done(replies) = &attempt {
+                    service.metrics.keys_read_at_home(self.steps, replies);
+                }
+                Ok(attempt)
+            }
             Outcome::Failed(Failure::TooLarge(bytes)) => Ok(Attempt::TooLarge(bytes)),
             Outcome::Failed(_) => Err(failure(&outcome)),
         }

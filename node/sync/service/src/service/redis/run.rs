@@ -99,4 +99,5 @@ fn count_in_metrics(service: &Service, groups: &[Group], replies: &[Reply]) {
         reads += u64::from(class == Class::Reading);
     }
     service.metrics.cache_run(reads, puts);
+    service.metrics.keys_read_at_home(groups.iter().flat_map(|group| &group.steps), replies);
 }

@@ -11,7 +11,7 @@ mod short_ways;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quartet_redis::command::{Command, Kind, shown};
@@ -53,6 +53,8 @@ pub(super) struct Session {
     pub(super) is_interrupted: bool,
     /// Hits that are not in the metrics yet.
     hits: u64,
+    /// The same for all other replies.
+    replies: u64,
 }
 
 /// Where the commands that run together come from.
@@ -92,6 +94,7 @@ impl Session {
             has_quit: false,
             is_interrupted: false,
             hits: 0,
+            replies: 0,
         }
     }
 
@@ -239,8 +242,16 @@ impl Session {
         self.has_quit
     }
 
-    pub(super) fn count_errors(&self, reply: &Reply) {
+    pub(super) fn count_reply(&mut self, reply: &Reply) {
+        self.replies += 1;
         self.service.metrics.redis_replied(reply);
+    }
+
+    /// Adds the replies since the last call to the metrics. `took`: the time for all of them.
+    pub(super) fn count_batch(&mut self, took: Duration) {
+        let hits = std::mem::take(&mut self.hits);
+        self.service.metrics.cache_hits(hits);
+        self.service.metrics.redis_answered(hits + std::mem::take(&mut self.replies), took);
     }
 
     pub(super) fn subscriber(&self) -> Option<&Subscriber> {

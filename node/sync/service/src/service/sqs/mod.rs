@@ -13,7 +13,6 @@ mod send;
 mod settings;
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
@@ -27,6 +26,7 @@ use quartet_serve::access::client_address;
 use quartet_serve::body;
 use serde_json::Value;
 
+use super::queues::now_ms;
 use super::replicated::TIMEOUT;
 use super::transit::Share;
 use super::transit::http::Turn;
@@ -165,11 +165,6 @@ fn is_word(text: &str) -> bool {
 
 fn is_fifo(name: &str) -> bool {
     name.strip_suffix(".fifo").is_some()
-}
-
-fn now_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Service {

@@ -21,7 +21,7 @@ const LINGER: Duration = Duration::from_secs(2);
 
 impl Connection {
     pub(super) fn reply(&mut self, reply: &Reply) {
-        self.session.count_errors(reply);
+        self.session.count_reply(reply);
         self.output.reserve(reply.size_bytes());
         reply.write(self.session.is_resp3(), &mut self.output);
     }
@@ -64,9 +64,10 @@ impl Connection {
     /// Sends the whole output. Goes on reading meanwhile, because many clients read no reply before they have sent their
     /// whole pipeline.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
+        self.session.count_batch(self.collects_since.elapsed());
+
         let other_bytes = self.bytes_with(0, 0);
         let Self { reader, writer, input, output, share, session, .. } = self;
-        session.count_hits();
         share.shrink_to(other_bytes + input.capacity());
 
         let mut unsent = output.as_slice();
@@ -116,6 +117,7 @@ impl Connection {
 
     /// Sends the last replies, and ends the connection from this side.
     pub(super) async fn close(&mut self) -> io::Result<()> {
+        self.session.count_batch(self.collects_since.elapsed());
         self.input = Vec::new();
         self.share.shrink_to(self.bytes_with(0, 0));
 

@@ -42,10 +42,6 @@ impl Session {
         answered
     }
 
-    pub(in crate::service::redis) fn count_hits(&mut self) {
-        self.service.metrics.cache_hits(std::mem::take(&mut self.hits));
-    }
-
     /// The class and the name of the key, if the command may join the pipeline. Otherwise it needs [`Self::execute`].
     ///
     /// `is_alone`: the pipeline is empty, and the input has nothing behind this request.
