@@ -237,6 +237,19 @@ impl Report {
     }
 }
 
+/// What shows whether a member that answers also makes progress.
+#[derive(Clone, Debug, Default)]
+pub struct Vitals {
+    /// How long writes have been pending without any of them finishing.
+    pub disk_wait: Duration,
+    /// How much has arrived of the snapshots that this member is receiving.
+    pub received_bytes: u64,
+    /// A snapshot has arrived, and is being written.
+    pub is_installing: bool,
+    /// The limit of pending requests that can make the state larger, if it is reached or almost reached.
+    pub reached_requests_max: Option<usize>,
+}
+
 #[derive(Clone, Debug)]
 pub struct GroupReport {
     pub group: GroupId,

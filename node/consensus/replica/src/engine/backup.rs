@@ -30,11 +30,19 @@ pub(crate) fn applied_query(pause_seconds: u8) -> Bytes {
     [APPLIED, &[pause_seconds]].concat().into()
 }
 
+/// Asks for the applied index, and does not end the pause of a backup. Version 0.6.0 does not know it.
+pub(crate) fn position_query() -> Bytes {
+    Bytes::from_static(APPLIED)
+}
+
 impl<S: StateMachine> Group<S> {
     /// None for a query of the state machine.
     pub(super) fn answer_applied(&mut self, now: Duration, query: &[u8]) -> Option<Bytes> {
-        let &[pause_seconds] = query.strip_prefix(APPLIED)? else { return None };
-        self.paused_until = now + Duration::from_secs(pause_seconds.into());
+        match *query.strip_prefix(APPLIED)? {
+            [] => {}
+            [pause_seconds] => self.paused_until = now + Duration::from_secs(pause_seconds.into()),
+            _ => return None,
+        }
         Some([APPLIED, &self.applied.0.to_be_bytes()].concat().into())
     }
 }

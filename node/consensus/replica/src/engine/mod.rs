@@ -81,10 +81,10 @@ use quartet_raft::{Index, Input, MemberId, Position, Standing};
 
 pub use api::{
     CommandResult, EngineSettings, Event, GroupChange, GroupReport, MemberCommand, Output, Report, Request,
-    RequestId,
+    RequestId, Vitals,
 };
 pub use backup::{SavedGroup, WAITS_FOR_BACKUP};
-pub(crate) use backup::{applied_query, read_applied};
+pub(crate) use backup::{applied_query, position_query, read_applied};
 pub use reads::Read;
 pub use recovery::Recover;
 pub(crate) use share::{LEAD, group_to_take};

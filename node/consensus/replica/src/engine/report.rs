@@ -1,7 +1,9 @@
 //! Collects the status of a member.
 
+use std::time::Duration;
+
 use super::Engine;
-use super::api::{GroupReport, Report};
+use super::api::{GroupReport, Report, Vitals};
 use super::group::Group;
 use crate::state_machine::StateMachine;
 
@@ -16,6 +18,20 @@ impl<S: StateMachine> Engine<S> {
             size: self.size(),
             capacity_bytes: self.capacity_bytes(),
             groups: self.groups.values().map(Group::report).collect(),
+        }
+    }
+
+    pub(crate) fn vitals(&self) -> Vitals {
+        let incoming: Vec<_> = self.groups.values().filter_map(Group::incoming_progress).collect();
+        // At the limit, the count still drops a little whenever requests end.
+        let requests_max = self.growing_requests_max();
+        let is_reached = self.requests.count() >= requests_max - requests_max / 100;
+
+        Vitals {
+            disk_wait: self.disk.hangs(Duration::ZERO).unwrap_or_default(),
+            received_bytes: incoming.iter().map(|snapshot| snapshot.done_bytes).sum(),
+            is_installing: incoming.iter().any(|snapshot| snapshot.done_bytes == snapshot.total_bytes),
+            reached_requests_max: is_reached.then_some(requests_max),
         }
     }
 }

@@ -15,8 +15,7 @@ use crate::{GroupId, StateMachine};
 impl<S: StateMachine> Engine<S> {
     /// Accepts a request of one of this member's clients, unless too many are pending.
     pub(super) fn request(&mut self, now: Duration, id: RequestId, timeout: Duration, request: Request) {
-        // Keeps room for requests that free resources, because others may be waiting for them.
-        let growing_max = self.settings.requests_max / 4 * 3;
+        let growing_max = self.growing_requests_max();
         let limit = match &request {
             // The count is checked first, because `may_grow` decodes the whole command.
             Request::Execute { group, command, .. }
@@ -31,6 +30,11 @@ impl<S: StateMachine> Engine<S> {
             None => self.answers.push((id, Err(Failure::Full))),
             Some(sequence) => self.route(now, sequence),
         }
+    }
+
+    /// Keeps room for requests that free resources, because others may be waiting for them.
+    pub(super) fn growing_requests_max(&self) -> usize {
+        self.settings.requests_max / 4 * 3
     }
 
     fn may_grow(&self, group: GroupId, command: &[u8]) -> bool {

@@ -22,7 +22,7 @@ use super::writer::{Queue, Synced};
 use crate::GroupId;
 use crate::engine::{
     CommandResult, Engine, Event, MemberCommand, Output, Report, Request, RequestId, SavedGroup,
-    TransferProgress,
+    TransferProgress, Vitals,
 };
 use crate::state_machine::StateMachine;
 use crate::store::{Identity, Opened};
@@ -54,6 +54,9 @@ pub(super) enum Input {
     },
     Report {
         answer: oneshot::Sender<Report>,
+    },
+    Vitals {
+        answer: oneshot::Sender<Vitals>,
     },
     Save {
         group: GroupId,
@@ -285,6 +288,10 @@ impl<S: StateMachine> Loop<S> {
                 Member::Blocked { damage } => _ = answer.send(Err(damage.clone())),
             },
             Input::Report { answer } => _ = answer.send(self.report()),
+            Input::Vitals { answer } => match &self.member {
+                Member::Active(engine) => _ = answer.send(engine.vitals()),
+                Member::Blocked { .. } => _ = answer.send(Vitals::default()),
+            },
             Input::Save { group, at_least, answer } => match &self.member {
                 Member::Active(engine) => _ = answer.send(engine.save(group, at_least)),
                 Member::Blocked { .. } => _ = answer.send(None),

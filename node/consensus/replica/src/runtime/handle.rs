@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quartet_raft::{MemberId, Standing};
+use quartet_raft::{Index, MemberId, Standing};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -17,7 +17,9 @@ use super::driver::{self, Input, STOPPED, ask_driver};
 use super::transport::{Hears, Peers};
 use crate::GroupId;
 use crate::disk::{Disk, RealDisk};
-use crate::engine::{CommandResult, MemberCommand, Report, Request, RequestId};
+use crate::engine::{
+    CommandResult, MemberCommand, Report, Request, RequestId, Vitals, position_query, read_applied,
+};
 use crate::store::Identity;
 use crate::wire::{Failure, Key};
 
@@ -54,6 +56,15 @@ impl Handle {
     pub async fn report(&self) -> Report {
         let report = ask_driver(&self.inputs, |answer| Input::Report { answer }).await;
         report.unwrap_or_else(|| Report::without_groups(&self.identity.borrow(), None))
+    }
+
+    pub async fn vitals(&self) -> Vitals {
+        ask_driver(&self.inputs, |answer| Input::Vitals { answer }).await.unwrap_or_default()
+    }
+
+    /// The applied index of the group's leader. None if no leader answers, or if its version does not know the query.
+    pub async fn leaders_position(&self, group: GroupId) -> Option<Index> {
+        read_applied(&self.query(group, position_query(), POSITION_TIMEOUT).await.ok()?)
     }
 
     pub async fn command(&self, command: MemberCommand) -> CommandResult {
@@ -129,6 +140,7 @@ impl Handle {
     }
 }
 
+const POSITION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for an answer after the deadline.
 const OVERDUE: Duration = Duration::from_secs(1);
 

@@ -35,7 +35,12 @@ fn a_pause_that_nobody_ends_only_delays_commands() {
     let follower = net.follower(G0);
     let id = net.request(follower, Request::Query { group: G0, query: applied_query(2) });
     net.until("the leader answers", |net| net.answers.contains_key(&id));
-    let (began, id) = (net.now, net.begin(follower, "a"));
+    let began = net.now;
+    let id = net.request(follower, Request::Query { group: G0, query: position_query() });
+    net.until("the leader answers", |net| net.answers.contains_key(&id));
+    assert!(read_applied(net.answers[&id].as_ref().unwrap()).is_some());
+
+    let id = net.begin(follower, "a");
     assert_eq!(net.query(follower).as_deref(), Ok(""));
     assert_eq!(net.answer(id).as_deref(), Ok("1"));
     assert_eq!(net.now, began + Duration::from_secs(2));

@@ -94,6 +94,7 @@ fn commands_that_free_resources_are_accepted_when_other_commands_are_refused() {
     net.crash(follower);
     net.restart(follower);
     net.cut.insert(follower);
+    assert_eq!(net.nodes[&follower].engine.vitals().reached_requests_max, None);
     let mut begin = |command| {
         let id = net.begin(follower, command);
         net.answers.get(&id).cloned()
@@ -101,6 +102,7 @@ fn commands_that_free_resources_are_accepted_when_other_commands_are_refused() {
     let full = Some(Err(Failure::Full));
     assert_eq!(["grow", "grow", "grow", "grow"].map(&mut begin), [None, None, None, full.clone()]);
     assert_eq!(["shrink", "shrink"].map(&mut begin), [None, full]);
+    assert_eq!(net.nodes[&follower].engine.vitals().reached_requests_max, Some(3));
 }
 
 #[test]
