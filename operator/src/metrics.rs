@@ -16,7 +16,7 @@ use prometheus_client::{
 use serde_json::Value;
 
 use self::resources::Resources;
-use crate::progress::Steps;
+use crate::{failure::Class, progress::Steps};
 
 /// Names and values of labels.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
@@ -64,6 +64,12 @@ impl Default for Metrics {
 impl Metrics {
     pub fn count_reconciliation(&self, kind: &'static str, outcome: &'static str, took: Duration) {
         self.seconds.get_or_create(&[("kind", kind)]).observe(took.as_secs_f64());
+
+        // A series that appears with its first failure hides this failure from `rate()`.
+        for class in [Class::Invalid, Class::Conflict, Class::Transient, Class::Blocked] {
+            drop(self.reconciliations.get_or_create(&[("kind", kind), ("outcome", class.as_str())]));
+        }
+        drop(self.reconciliations.get_or_create(&[("kind", kind), ("outcome", "Refused")]));
         self.reconciliations.get_or_create(&[("kind", kind), ("outcome", outcome)]).inc();
     }
 
@@ -193,6 +199,10 @@ mod tests {
         metrics.set_leader(true);
         let text = metrics.text().unwrap();
         assert!(text.contains("quartet_reconcile_total{kind=\"synccluster\",outcome=\"Done\"} 1"), "{text}");
+        assert!(
+            text.contains("quartet_reconcile_total{kind=\"synccluster\",outcome=\"Blocked\"} 0"),
+            "{text}"
+        );
         assert!(text.contains("quartet_reconcile_seconds_count{kind=\"synccluster\"} 1"), "{text}");
         assert!(text.contains("quartet_actions_total{kind=\"synccluster\",action=\"apply\"} 1"), "{text}");
         assert!(text.contains("quartet_leader 1"), "{text}");

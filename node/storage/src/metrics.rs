@@ -13,7 +13,8 @@ use crate::naming::View;
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    uploads: Family<[(&'static str, &'static str); 1], Counter>,
+    stored: Counter,
+    refused: Counter,
     received: Counter,
     sent: Counter,
     damaged: Counter,
@@ -27,13 +28,13 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn stored(&self, size_bytes: u64) {
-        self.uploads.get_or_create(&[("result", "stored")]).inc();
+        self.stored.inc();
         self.received.inc_by(size_bytes);
     }
 
     /// Too few copies could be written.
     pub(crate) fn refused(&self) {
-        self.uploads.get_or_create(&[("result", "refused")]).inc();
+        self.refused.inc();
     }
 
     pub(crate) fn sent(&self, bytes: u64) {
@@ -64,6 +65,15 @@ impl Metrics {
         self.s3_requests
             .get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())])
             .inc();
+    }
+
+    /// Both results have a series from the start, so that the first refusal is an increase.
+    fn uploads(&self) -> Family<[(&'static str, &'static str); 1], Counter> {
+        let uploads = Family::<_, Counter>::default();
+        for (result, count) in [("stored", &self.stored), ("refused", &self.refused)] {
+            uploads.get_or_create(&[("result", result)]).inc_by(count.get());
+        }
+        uploads
     }
 
     pub(crate) fn register(&self, view: &View, memory: &Memory, registry: &mut Registry) {
@@ -108,7 +118,7 @@ impl Metrics {
         );
         let help = "Blocks of deleted files that still exist";
         registry.register("storage_deleted_blocks", help, gauge(&counts.deleted));
-        registry.register("storage_upload", "Files uploaded through this member", self.uploads.clone());
+        registry.register("storage_upload", "Files uploaded through this member", self.uploads());
         let help = "Bytes uploaded through this member";
         registry.register_with_unit("storage_received", help, Unit::Bytes, self.received.clone());
         let help = "Bytes downloaded through this member";

@@ -15,12 +15,19 @@ use crate::shards::topology::Role;
 pub(crate) type Labeled<M> = Family<[(&'static str, String); 1], M>;
 
 const ROUTES: [&str; 4] = ["router", "one_shard", "replica", "several_shards"];
+/// The classes of SQLSTATEs that clients usually get. They have a series from the start, because one that appears with
+/// its first error hides this error from `rate()`.
+const ERROR_CLASSES: [&str; 26] = [
+    "08", "0A", "21", "22", "23", "24", "25", "26", "28", "2B", "2D", "34", "3B", "3D", "3F", "40", "42",
+    "44", "53", "54", "55", "57", "58", "72", "P0", "XX",
+];
 
 pub(crate) struct Metrics {
     seconds: Family<[(&'static str, &'static str); 1], Histogram>,
     /// The histograms of `seconds`, in the order of [`ROUTES`].
     routes: [Histogram; 4],
     errors: Labeled<Counter>,
+    pub(crate) deadlocks: Counter,
     pub(crate) clients: Gauge,
     pub(crate) recovered: Counter,
     unfinished: Labeled<Gauge>,
@@ -69,10 +76,16 @@ pub(crate) fn durations() -> Histogram {
 impl Default for Metrics {
     fn default() -> Self {
         let seconds = Family::new_with_constructor(durations as fn() -> Histogram);
+        let errors = Labeled::<Counter>::default();
+        for class in ERROR_CLASSES {
+            drop(errors.get_or_create(&[("class", class.to_owned())]));
+        }
+
         Self {
             routes: ROUTES.map(|route| seconds.get_or_create(&[("route", route)]).clone()),
             seconds,
-            errors: Family::default(),
+            errors,
+            deadlocks: Counter::default(),
             clients: Gauge::default(),
             recovered: Counter::default(),
             unfinished: Family::default(),
@@ -84,6 +97,8 @@ impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry, shards: &Shards) {
         registry.register("statement_seconds", "Duration of statements by route", self.seconds.clone());
         registry.register("errors", "Errors sent to clients, by SQLSTATE class", self.errors.clone());
+        let help = "Deadlocks between shards that this router has ended";
+        registry.register("deadlocks", help, self.deadlocks.clone());
         registry.register("clients", "Connected clients", self.clients.clone());
         registry.register("commits", "Commits in two phases that were started", shards.commits.clone());
         registry.register("open_commits", "Commits in two phases in progress", shards.open_commits.clone());

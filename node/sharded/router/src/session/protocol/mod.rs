@@ -291,6 +291,9 @@ impl Session {
         let is_lost = matches!(error, QueryError::ConnectionLost(_));
         let code = if is_lost { transaction_lost("").code } else { error.code() };
         self.context.router.metrics.record_error(&code);
+        if interrupt == Some(Interrupt::Deadlock) && code == SqlState::T_R_DEADLOCK_DETECTED {
+            self.context.router.metrics.deadlocks.inc();
+        }
 
         match error {
             QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),
