@@ -21,7 +21,7 @@ use crate::{
     members::{
         Members, class,
         expansion::expansion,
-        volumes::{is_below, is_pending, requested},
+        volumes::{falls_short, is_below, is_pending, is_refused, requested},
     },
     names,
     plan::Child,
@@ -72,8 +72,12 @@ fn claim(
     }
     let present = requested(live)?;
     let wanted = storage.size.as_str();
-    // Kubernetes lowers a request only to a size above that of the volume.
-    let takes_back = is_below(live, wanted) && expansion(live).is_none();
+    // Kubernetes lowers a request only to a size above that of the volume. A step towards `maxSize` stays unless the
+    // driver has refused it.
+    let takes_back = match expansion(live) {
+        Some(_) => is_refused(live) && falls_short(live, wanted),
+        None => is_below(live, wanted),
+    };
     let changes = quantity::compare(wanted, present) == Some(Ordering::Greater) || takes_back;
     let is_fixed =
         class::is_other(live, storage.storage_class_name.as_deref()) && !class::can_expand(members, live);

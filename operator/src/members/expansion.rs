@@ -1,7 +1,9 @@
 //! `storage.maxSize`: when a volume grows, and the size of new ones.
 //!
-//! A full volume grows by a quarter. When its file system has followed, that is the *grown size* of its StatefulSet,
+//! A full volume grows by one step. When its file system has followed, that is the *grown size* of its StatefulSet,
 //! which the other volumes and new ones get too. So an expansion that fails does not spread.
+
+pub(crate) mod steps;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,7 @@ use quartet_crds::{common::StorageSpec, conditions::Reason, quantity};
 use quartet_input::amount::plain_size;
 use serde::{Deserialize, Serialize};
 
+use self::steps::{GIB, MIB};
 use super::{Members, class, resize::GROWN_SIZE, volumes};
 use crate::{
     children::{Set, claim::of_size},
@@ -22,12 +25,14 @@ use crate::{
 
 /// Annotation of a claim while it grows: an [`Expansion`]. It is written together with the new request.
 pub(crate) const EXPANDING: &str = "quartet.dev/expanding";
+/// Annotation of a claim that has grown: its [`LastStep`].
+pub(crate) const EXPANDED: &str = "quartet.dev/expanded";
 
 const FULL_PERCENT: u64 = 80;
 /// An expansion that takes longer is reported.
 const EXPANSION_TIME: SignedDuration = SignedDuration::from_mins(10);
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
+/// A volume that is full again within this time takes a larger step.
+const RECENT: SignedDuration = SignedDuration::from_hours(6);
 /// A file system may ignore a smaller increase.
 const INCREASE_BYTES_MIN: u64 = 16 * MIB;
 
@@ -59,6 +64,23 @@ pub(crate) struct Expansion {
     file_system_bytes: u64,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LastStep {
+    finished_at: Timestamp,
+    added_bytes: u64,
+}
+
+/// A claim with a volume, whose member has reported.
+struct Volume<'a> {
+    claim: &'a PersistentVolumeClaim,
+    requested_bytes: u64,
+    capacity_bytes: u64,
+    max_bytes: u64,
+    file_system: FileSystem,
+    now: Timestamp,
+}
+
 pub(crate) struct VolumeStep<'a> {
     pub(crate) pod: String,
     pub(crate) claim: &'a PersistentVolumeClaim,
@@ -66,12 +88,10 @@ pub(crate) struct VolumeStep<'a> {
 }
 
 pub(crate) enum VolumeAction {
-    Expand {
-        size: String,
-        before: Expansion,
-    },
+    /// Also corrects the request of an unfinished expansion.
+    Expand { size: String, before: Expansion },
     /// The file system has grown.
-    Finish,
+    Finish { size: String, step: LastStep },
     /// `maxSize` was removed during an expansion.
     Forget,
     /// Why the volume cannot grow.
@@ -120,12 +140,16 @@ impl<'a> DataVolumes<'a> {
     pub(crate) fn steps(&self, now: Timestamp) -> Vec<VolumeStep<'a>> {
         let claims = self.members.claims.iter().filter(|(_, claim)| volumes::stays(&self.set.parent, claim));
         let steps = claims.filter_map(|(ordinal, claim)| {
-            let file_system = self.file_systems.get(ordinal).copied();
-            let action = match (self.max_bytes, expansion(claim)) {
-                (None, None) => return None,
-                (None, Some(_)) => VolumeAction::Forget,
-                (Some(_), Some(before)) => follow(claim, &before, file_system?, now)?,
-                (Some(max_bytes), None) => self.begin(claim, file_system?, max_bytes, now)?,
+            let action = match self.max_bytes {
+                Some(max_bytes) => self.action(&Volume {
+                    claim,
+                    requested_bytes: requested_bytes(claim)?,
+                    capacity_bytes: capacity_bytes(claim)?,
+                    max_bytes,
+                    file_system: *self.file_systems.get(ordinal)?,
+                    now,
+                })?,
+                None => expansion(claim).map(|_| VolumeAction::Forget)?,
             };
             Some(VolumeStep { pod: names::member(&self.set.name, *ordinal), claim, action })
         });
@@ -139,26 +163,29 @@ impl<'a> DataVolumes<'a> {
         silent.map(|ordinal| names::member(&self.set.name, ordinal)).collect()
     }
 
-    fn begin(
-        &self,
-        claim: &PersistentVolumeClaim,
-        file_system: FileSystem,
-        max_bytes: u64,
-        now: Timestamp,
-    ) -> Option<VolumeAction> {
-        let requested_bytes = requested_bytes(claim)?;
-        // Up to `size`, the plan expands it.
-        let capacity_bytes = capacity_bytes(claim).filter(|capacity| *capacity >= self.size_bytes)?;
-        let least_bytes = capacity_bytes.saturating_add(INCREASE_BYTES_MIN);
-        let is_full = file_system.is_full();
+    fn action(&self, volume: &Volume<'_>) -> Option<VolumeAction> {
+        if volumes::is_refused(volume.claim) && volume.requested_bytes > self.size_bytes {
+            return volume.after_refusal();
+        }
+        match expansion(volume.claim) {
+            Some(before) => volume.follow(before),
+            None => self.begin(volume),
+        }
+    }
 
+    fn begin(&self, volume: &Volume<'_>) -> Option<VolumeAction> {
+        let Volume { claim, requested_bytes, capacity_bytes, max_bytes, file_system, .. } = *volume;
+        // Up to `size`, the plan expands it.
+        if volumes::falls_short(claim, &plain_size(self.size_bytes)) {
+            return None;
+        }
+
+        // A request that the driver has rounded down would give no more the second time.
+        let present_bytes =
+            if volume.is_near_request() { capacity_bytes.max(requested_bytes) } else { capacity_bytes };
+        let least_bytes = present_bytes.saturating_add(INCREASE_BYTES_MIN);
         if max_bytes < least_bytes {
-            let why = format!(
-                "the volume is over {FULL_PERCENT} % full, and has reached spec.storage.maxSize ({}); increase that, or \
-                 delete data",
-                plain_size(max_bytes)
-            );
-            return is_full.then_some(VolumeAction::Report(Reason::MaxSizeReached, why));
+            return volume.at_limit();
         }
         // Before it is full, because a move to another class takes time.
         if !class::can_expand(self.members, claim) {
@@ -169,19 +196,94 @@ impl<'a> DataVolumes<'a> {
             return Some(VolumeAction::Report(Reason::ExpansionNotAllowed, why));
         }
         // Somebody else has expanded it. No file system needs a quarter for itself.
-        if capacity_bytes < requested_bytes || file_system.total_bytes < capacity_bytes / 4 * 3 {
-            return is_full.then(|| unfinished(claim));
+        let is_full = file_system.is_full();
+        if !volume.is_near_request() || file_system.total_bytes < steps::rounded_down(capacity_bytes) / 4 * 3
+        {
+            return is_full.then(|| volume.unfinished());
         }
 
-        let needed_bytes = if is_full { with_a_quarter_more(capacity_bytes) } else { 0 };
+        let needed_bytes =
+            if is_full { steps::next(present_bytes, volume.recently_added_bytes(), max_bytes) } else { 0 };
         let wanted_bytes = needed_bytes.max(self.grown_bytes).min(max_bytes);
-        let before = Expansion {
-            since: now,
-            requested_bytes,
-            capacity_bytes,
-            file_system_bytes: file_system.total_bytes,
-        };
-        (wanted_bytes >= least_bytes).then(|| VolumeAction::Expand { size: plain_size(wanted_bytes), before })
+        (wanted_bytes >= least_bytes).then(|| volume.expand(wanted_bytes, None))
+    }
+}
+
+impl Volume<'_> {
+    /// The capacity alone proves nothing: a local volume may be a directory on a full disk.
+    fn follow(&self, before: Expansion) -> Option<VolumeAction> {
+        let added_bytes = self.capacity_bytes.saturating_sub(before.capacity_bytes);
+        let gained_bytes = self.file_system.total_bytes.saturating_sub(before.file_system_bytes);
+        let has_followed = gained_bytes > steps::certain_gain(before.capacity_bytes, self.capacity_bytes) / 2;
+        if added_bytes > 0 && self.is_near_request() && has_followed {
+            let step = LastStep { finished_at: self.now, added_bytes };
+            return Some(VolumeAction::Finish { size: plain_size(self.capacity_bytes), step });
+        }
+        if self.now.duration_since(before.since) < EXPANSION_TIME {
+            return None;
+        }
+
+        // The driver may have rounded the whole step away.
+        let larger_bytes = steps::limited(steps::past_rounding(before.capacity_bytes), self.max_bytes);
+        let is_too_small = steps::certain_gain(before.capacity_bytes, self.requested_bytes) == 0;
+        if is_too_small && larger_bytes > self.requested_bytes {
+            return Some(self.expand(larger_bytes, Some(before)));
+        }
+        Some(self.unfinished())
+    }
+
+    /// The only case in which a request is lowered. A slow one may already be under way at the provider.
+    fn after_refusal(&self) -> Option<VolumeAction> {
+        // Kubernetes lowers a request only to a size above the capacity.
+        if self.max_bytes < self.capacity_bytes.saturating_add(INCREASE_BYTES_MIN) {
+            return self.at_limit();
+        }
+        if self.max_bytes < self.requested_bytes {
+            return Some(self.expand(self.max_bytes, expansion(self.claim)));
+        }
+
+        let size = plain_size(self.requested_bytes);
+        let why =
+            format!("the storage driver refuses {size}; if that is too large, lower spec.storage.maxSize");
+        Some(VolumeAction::Report(Reason::ExpansionFailed, why))
+    }
+
+    /// `unfinished`: the expansion whose request is corrected.
+    fn expand(&self, size_bytes: u64, unfinished: Option<Expansion>) -> VolumeAction {
+        let before = unfinished.unwrap_or_else(|| Expansion {
+            since: self.now,
+            requested_bytes: reached_bytes(self.claim).unwrap_or(0),
+            capacity_bytes: self.capacity_bytes,
+            file_system_bytes: self.file_system.total_bytes,
+        });
+        VolumeAction::Expand { size: plain_size(size_bytes), before: Expansion { since: self.now, ..before } }
+    }
+
+    fn at_limit(&self) -> Option<VolumeAction> {
+        let why = format!(
+            "the volume is over {FULL_PERCENT} % full, and has reached spec.storage.maxSize ({}); increase that, or \
+             delete data",
+            plain_size(self.max_bytes)
+        );
+        self.file_system.is_full().then_some(VolumeAction::Report(Reason::MaxSizeReached, why))
+    }
+
+    fn unfinished(&self) -> VolumeAction {
+        let size = plain_size(self.requested_bytes);
+        let what = if self.capacity_bytes < self.requested_bytes { "volume" } else { "file system" };
+        VolumeAction::Report(Reason::ExpansionFailed, format!("the {what} has not grown to {size}"))
+    }
+
+    /// A driver may round the request down.
+    fn is_near_request(&self) -> bool {
+        self.requested_bytes.saturating_sub(self.capacity_bytes) < GIB
+    }
+
+    fn recently_added_bytes(&self) -> u64 {
+        let recorded = self.claim.annotations().get(EXPANDED);
+        let last = recorded.and_then(|text| serde_json::from_str::<LastStep>(text).ok());
+        last.filter(|last| self.now.duration_since(last.finished_at) < RECENT)
+            .map_or(0, |last| last.added_bytes)
     }
 }
 
@@ -195,50 +297,19 @@ pub(crate) fn expansion(claim: &PersistentVolumeClaim) -> Option<Expansion> {
     serde_json::from_str(claim.annotations().get(EXPANDING)?).ok()
 }
 
-/// The capacity alone proves nothing: a local volume may be a directory on a full disk.
-fn follow(
-    claim: &PersistentVolumeClaim,
-    before: &Expansion,
-    file_system: FileSystem,
-    now: Timestamp,
-) -> Option<VolumeAction> {
-    let capacity_bytes = capacity_bytes(claim)?;
-    let added_bytes = capacity_bytes.saturating_sub(before.capacity_bytes);
-    let gained_bytes = file_system.total_bytes.saturating_sub(before.file_system_bytes);
-    if capacity_bytes >= requested_bytes(claim)? && gained_bytes >= added_bytes / 2 {
-        return Some(VolumeAction::Finish);
-    }
-    (now.duration_since(before.since) >= EXPANSION_TIME).then(|| unfinished(claim))
-}
-
-fn unfinished(claim: &PersistentVolumeClaim) -> VolumeAction {
-    let size = volumes::requested(claim).unwrap_or_default();
-    let what = if volumes::is_below(claim, size) { "volume" } else { "file system" };
-
-    let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let causes: Vec<&str> = conditions.filter_map(|condition| condition.message.as_deref()).collect();
-    let cause = if causes.is_empty() { "see `kubectl describe pvc`".to_owned() } else { causes.join("; ") };
-    VolumeAction::Report(Reason::ExpansionFailed, format!("the {what} has not grown to {size} ({cause})"))
-}
-
-/// Rounded up to a size that is easy to read.
-fn with_a_quarter_more(bytes: u64) -> u64 {
-    let unit = if bytes >= 100 * GIB { GIB } else { MIB };
-    bytes.saturating_add(bytes / 4).div_ceil(unit).saturating_mul(unit)
-}
-
 /// The largest request that the volume has met.
 fn reached_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
     let requested =
         expansion(claim).map(|before| before.requested_bytes).or_else(|| requested_bytes(claim))?;
-    Some(requested.min(capacity_bytes(claim)?))
+    let capacity = capacity_bytes(claim)?;
+    Some(if volumes::falls_short(claim, &plain_size(requested)) { capacity } else { requested })
 }
 
 fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
     bytes(volumes::requested(claim)?)
 }
 
-fn capacity_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
+pub(super) fn capacity_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
     bytes(&claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0)
 }
 

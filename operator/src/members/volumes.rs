@@ -8,13 +8,18 @@ use k8s_openapi::{
 };
 use quartet_crds::{conditions::Reason, quantity};
 
-use super::{Members, class};
+use super::{
+    Members, class,
+    expansion::{bytes, capacity_bytes, steps::rounded_down},
+};
 use crate::{
     children::{Parent, Set, claim},
     kube::apply,
     names,
     plan::{ObjectKind, Plan, WAITING},
 };
+
+const INFEASIBLE: &str = "ControllerResizeInfeasible";
 
 /// The claim was created for a member of this resource, or of an earlier one with the same kind and name: it has their
 /// labels, and no other controller. If somebody has removed the labels, the operator's annotation identifies it.
@@ -86,6 +91,27 @@ pub(crate) fn is_below(claim: &PersistentVolumeClaim, size: &str) -> bool {
     capacity.is_some_and(|capacity| quantity::compare(&capacity.0, size) == Some(Ordering::Less))
 }
 
+/// Whether the volume has yet to reach this size. The whole GiB below it count, because a driver may round down to
+/// them, unless the claim says that the driver has not finished.
+pub(crate) fn falls_short(claim: &PersistentVolumeClaim, size: &str) -> bool {
+    let is_rounded = bytes(size).map(rounded_down) == capacity_bytes(claim);
+    let is_unfinished = matches!(resize_status(claim, size), Some("ControllerResizeInProgress" | INFEASIBLE));
+    is_below(claim, size) && (!is_rounded || is_unfinished)
+}
+
+/// The driver has refused the present request for good.
+pub(crate) fn is_refused(claim: &PersistentVolumeClaim) -> bool {
+    requested(claim).and_then(|size| resize_status(claim, size)) == Some(INFEASIBLE)
+}
+
+/// None if the claim's status is about another size, as it is for a moment after the request has changed.
+fn resize_status<'a>(claim: &'a PersistentVolumeClaim, size: &str) -> Option<&'a str> {
+    let status = claim.status.as_ref()?;
+    let allocated = status.allocated_resources.as_ref()?.get("storage")?;
+    let state = status.allocated_resource_statuses.as_ref()?.get("storage")?;
+    quantity::compare(&allocated.0, size)?.is_eq().then_some(state.as_str())
+}
+
 /// Waits until the volumes have the requested size.
 pub fn resizing<Call>(members: &Members, replicas: u16) -> Option<Plan<Call>> {
     let growing = growing(members, replicas);
@@ -101,8 +127,8 @@ fn growing(members: &Members, replicas: u16) -> Vec<u16> {
     let wanted = members.stateful_set.as_ref().and_then(super::resize::wanted);
     let wanted_class = members.stateful_set.as_ref().and_then(class::wanted);
     let grows = |claim: &PersistentVolumeClaim| {
-        requested(claim).is_some_and(|size| is_below(claim, size))
-            && wanted.is_none_or(|size| is_below(claim, size))
+        requested(claim).is_some_and(|size| falls_short(claim, size))
+            && wanted.is_none_or(|size| falls_short(claim, size))
             && !class::is_other(claim, wanted_class)
     };
     members.claims.range(..replicas).filter(|(_, claim)| grows(claim)).map(|(ordinal, _)| *ordinal).collect()

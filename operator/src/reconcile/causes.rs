@@ -12,7 +12,7 @@ use crate::{
     kube::{Context, platform, store},
     members::{
         Members,
-        volumes::{is_below, is_pending, requested},
+        volumes::{falls_short, is_pending, requested},
     },
     names,
     plan::{ObjectKind, Plan},
@@ -80,7 +80,7 @@ fn suspects(members: &Members, now: Timestamp) -> Vec<(&'static str, &ObjectMeta
         };
         let waits = waits(pod, now);
         let claim = members.claims.get(&ordinal).filter(|claim| {
-            (waits && is_pending(claim)) || requested(claim).is_some_and(|size| is_below(claim, size))
+            (waits && is_pending(claim)) || requested(claim).is_some_and(|size| falls_short(claim, size))
         });
         found.extend(claim.map(|claim| ("PersistentVolumeClaim", &claim.metadata)));
         found.extend(waits.then_some(("Pod", &pod.metadata)));

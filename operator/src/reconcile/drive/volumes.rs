@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::{
+    api::core::v1::PersistentVolumeClaim,
+    apimachinery::pkg::apis::meta::v1::{Condition, Time},
+};
 use kube::{Resource, runtime::events::EventType};
 use quartet_crds::conditions::{self, Observation, Reason, Type};
 use serde_json::{Value, json};
@@ -13,14 +16,14 @@ use super::Situation;
 use crate::{
     children::claim::of_size,
     failure::Class,
-    kube::{Context, claims},
-    members::{
-        expansion::{EXPANDING, VolumeAction, VolumeStep},
-        volumes::requested,
-    },
+    kube::{Context, claims, platform},
+    members::expansion::{EXPANDED, EXPANDING, VolumeAction, VolumeStep},
     plan::list,
     reconcile::{Kind, common},
 };
+
+/// Maximum number of claims whose events are read.
+const LOOKUPS_MAX: usize = 3;
 
 /// The pods, by the reason and the cause.
 type Obstacles = BTreeMap<(Reason, String), Vec<String>>;
@@ -61,17 +64,25 @@ fn may_still_hold<K: Kind>(situation: &Situation<K>, blocked: &Condition) -> boo
 
 async fn take_steps<K: Kind>(ctx: &Context, situation: &Situation<K>) -> Obstacles {
     let mut obstacles = Obstacles::new();
+    let mut lookups_left = LOOKUPS_MAX;
     for VolumeStep { pod, claim, action } in steps(situation) {
         let patch = match &action {
             VolumeAction::Expand { size, before } => json!({
                 "metadata": {"annotations": {EXPANDING: json!(before).to_string()}},
                 "spec": {"resources": of_size(size)},
             }),
-            VolumeAction::Finish | VolumeAction::Forget => {
-                json!({"metadata": {"annotations": {EXPANDING: null}}})
+            VolumeAction::Finish { step, .. } => {
+                json!({"metadata": {"annotations": {EXPANDING: null, EXPANDED: json!(step).to_string()}}})
             }
+            VolumeAction::Forget => json!({"metadata": {"annotations": {EXPANDING: null}}}),
             VolumeAction::Report(reason, why) => {
-                obstacles.entry((*reason, why.clone())).or_default().push(pod);
+                let why = match reason {
+                    Reason::ExpansionFailed => {
+                        format!("{why} ({})", cause(ctx, claim, &mut lookups_left).await)
+                    }
+                    _ => why.clone(),
+                };
+                obstacles.entry((*reason, why)).or_default().push(pod);
                 continue;
             }
         };
@@ -85,13 +96,31 @@ async fn take_steps<K: Kind>(ctx: &Context, situation: &Situation<K>) -> Obstacl
         }
 
         ctx.metrics.count_action(K::LABEL, "apply");
-        if matches!(action, VolumeAction::Finish) {
-            let note = format!("The volume of {pod} has grown to {}.", requested(claim).unwrap_or_default());
+        if let VolumeAction::Finish { size, .. } = action {
+            let note = format!("The volume of {pod} has grown to {size}.");
             let about = situation.obj.object_ref(&());
             ctx.events.publish(&about, EventType::Normal, "Expand", "VolumeGrown", &note).await;
         }
     }
     obstacles
+}
+
+/// What Kubernetes says about a failed expansion. After a timeout or `ResourceExhausted`, that is only an event.
+async fn cause(ctx: &Context, claim: &PersistentVolumeClaim, lookups_left: &mut usize) -> String {
+    let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let messages: Vec<&str> = conditions.filter_map(|condition| condition.message.as_deref()).collect();
+    if !messages.is_empty() {
+        return messages.join("; ");
+    }
+
+    if *lookups_left > 0 {
+        *lookups_left -= 1;
+        // Without the events, the message only lacks a detail.
+        if let Ok(Some(note)) = platform::last_warning(&ctx.client, &claim.metadata).await {
+            return note;
+        }
+    }
+    "see `kubectl describe pvc`".to_owned()
 }
 
 fn observation(obstacles: &Obstacles) -> Option<Observation> {

@@ -10,6 +10,8 @@ use json_patch::merge;
 use kube::{Client, client::Body};
 use serde_json::{Value, json};
 
+use crate::fixture::disk;
+
 const MEMBER: &str = "/api/v1/namespaces/default/configmaps/member";
 
 /// What happens to one request.
@@ -263,14 +265,17 @@ impl State {
     }
 
     fn list(&self, path: &str, query: &str) -> Value {
-        let selector =
-            query.split('&').find_map(|pair| pair.strip_prefix("labelSelector=")).unwrap_or_default();
-        let selector = percent_encoding::percent_decode_str(selector).decode_utf8().unwrap();
+        let [labels, fields] = ["labelSelector=", "fieldSelector="].map(|name| {
+            let selector = query.split('&').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default();
+            percent_encoding::percent_decode_str(selector).decode_utf8().unwrap()
+        });
         let matches = |object: &Value| {
-            selector.split(',').filter(|pair| !pair.is_empty()).all(|pair| {
+            let has_labels = labels.split(',').filter(|pair| !pair.is_empty()).all(|pair| {
                 let (key, value) = pair.split_once('=').unwrap();
                 object["metadata"]["labels"][key] == value
-            })
+            });
+            has_labels
+                && fields.strip_prefix("regarding.uid=").is_none_or(|uid| object["regarding"]["uid"] == uid)
         };
         let prefix = format!("{path}/");
         let items: Vec<_> = self
@@ -316,6 +321,9 @@ impl State {
         }
         let mut object = live.clone();
         merge(&mut object, body);
+        if path.contains("/persistentvolumeclaims/") && !disk::allows_change(live, &object) {
+            return (422, invalid("spec.resources.requests.storage"));
+        }
         if let Some((_, pointer, value)) = self.webhook.as_ref().filter(|(at, ..)| at == path) {
             *object.pointer_mut(pointer).unwrap() = value.clone();
         }

@@ -74,7 +74,9 @@ async fn a_pod_is_stopped_only_if_it_can_return() {
         assert_eq!(plan.has_steps(), restarts, "{}", plan.message);
     }
     namespace.api.remove(&format!("{CORE}/pods/demo-0"));
-    let event = json!({"metadata": {"name": "a"}, "type": "Warning", "note": "exceeded quota: team"});
+    let set = namespace.all("/statefulsets/").into_values().next().unwrap();
+    let event = json!({"metadata": {"name": "a"}, "type": "Warning", "note": "exceeded quota: team",
+        "regarding": {"uid": set["metadata"]["uid"]}});
     namespace.api.put("/apis/events.k8s.io/v1/namespaces/default/events/a", event);
     namespace.operate().await;
     assert!(namespace.condition("Ready").contains("StatefulSet demo: exceeded quota: team"));

@@ -1,5 +1,7 @@
 //! Volumes that grow up to `storage.maxSize`.
 
+mod drivers;
+
 use std::sync::Arc;
 
 use quartet_test_support::sized;
@@ -189,7 +191,7 @@ async fn a_volume_grows_again_only_after_its_file_system() {
 
         namespace.report_gib(total + 20, total + 24);
         namespace.settle().await;
-        assert_eq!((namespace.requested_gib(), namespace.condition(BLOCKED)), (157, String::new()));
+        assert_eq!((namespace.requested_gib(), namespace.condition(BLOCKED)), (175, String::new()));
     }
 }
 
@@ -271,7 +273,7 @@ async fn a_crash_around_the_write_of_a_claim_expands_it_once() {
 
 #[tokio::test]
 async fn crashes_and_stale_reads_neither_skip_nor_repeat_a_step() {
-    const SIZES: [u64; 5] = [100, 125, 157, 197, 200];
+    const SIZES: [u64; 4] = [100, 125, 175, 200];
 
     for seed in seeds(8) {
         let mut random = random(seed);
