@@ -37,6 +37,7 @@ mod test;
 mod told;
 mod turn;
 mod when;
+mod witness;
 
 use std::process::ExitCode;
 

@@ -167,7 +167,13 @@ async fn one(
 
 /// Treats a panic as a failure. Faults end when the scenario is dropped.
 async fn bounded(scenario: &Scenario, stage: &Stage) -> Result<()> {
-    let run = AssertUnwindSafe(checked(scenario, stage)).catch_unwind();
+    let witnessed = async {
+        tokio::select! {
+            result = checked(scenario, stage) => result,
+            contradiction = stage.witness.watch(stage, scenario.has_faults) => Err(contradiction),
+        }
+    };
+    let run = AssertUnwindSafe(witnessed).catch_unwind();
     match tokio::time::timeout(scenario.deadline, run).await {
         Ok(Ok(result)) => result,
         Ok(Err(panic)) => Err(anyhow!("an assertion failed: {}", message(panic.as_ref()))),

@@ -10,6 +10,7 @@ use tokio_postgres::{Config, NoTls};
 use crate::faults::target::Target;
 use crate::subject::{Kind, Subject};
 use crate::wait::until;
+use crate::witness::Application;
 
 /// Includes waiting for a new primary.
 const STATEMENT: Duration = Duration::from_secs(12);
@@ -26,6 +27,7 @@ pub struct Client {
     config: Config,
     timeout: Duration,
     connected: Option<tokio_postgres::Client>,
+    application: Application,
 }
 
 impl Subject<ShardedDatabase> {
@@ -36,7 +38,7 @@ impl Subject<ShardedDatabase> {
         let uri = secret.data.as_ref().and_then(|data| data.get("uri")).context("the Secret has no uri")?;
         let mut config: Config = std::str::from_utf8(&uri.0)?.parse()?;
         config.hostaddr(self.stage.service_address(service).await?.parse()?).connect_timeout(CONNECT);
-        Ok(Client { config, timeout: STATEMENT, connected: None })
+        Ok(Client { config, timeout: STATEMENT, connected: None, application: self.application() })
     }
 
     /// The pod of a shard's primary, from the status.
@@ -56,7 +58,12 @@ impl Client {
 
     /// A client with the same settings, and a connection of its own.
     pub(crate) fn another(&self) -> Self {
-        Self { config: self.config.clone(), timeout: self.timeout, connected: None }
+        Self {
+            config: self.config.clone(),
+            timeout: self.timeout,
+            connected: None,
+            application: self.application.clone(),
+        }
     }
 
     async fn connected(&mut self) -> Result<&tokio_postgres::Client> {
@@ -98,7 +105,8 @@ impl Client {
             let id = *next;
             // Never repeat an insert with an unknown outcome.
             *next += 1;
-            self.rows(&format!("INSERT INTO data VALUES ({id}, 'v{id}')")).await?;
+            let insert = format!("INSERT INTO data VALUES ({id}, 'v{id}')");
+            self.application.clone().attempt(self.rows(&insert), Result::is_ok).await?;
             confirmed.push(id);
             Ok(since.elapsed())
         })

@@ -17,6 +17,7 @@ use crate::cluster::servers::Server;
 use crate::faults::target::Target;
 use crate::objects;
 use crate::wait::until;
+use crate::witness::Witness;
 
 /// Kubernetes checks an emptied namespace again only after half of its pods' grace period (5 minutes for databases),
 /// or soon after the namespace was changed.
@@ -40,6 +41,7 @@ pub struct Stage {
     pub server: Option<Server>,
     /// See [`Self::speed_limit`].
     pub checks_speed: bool,
+    pub witness: Witness,
     http: reqwest::Client,
 }
 
@@ -51,6 +53,7 @@ impl Stage {
             images,
             server: None,
             checks_speed: true,
+            witness: Witness::default(),
             http: quartet_client::http().timeout(HTTP_DEADLINE).build()?,
         })
     }

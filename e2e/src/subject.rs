@@ -190,7 +190,7 @@ impl<K: Kind> Subject<K> {
         Ok(())
     }
 
-    fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         format!("{} {}", K::title(), self.name)
     }
 
@@ -222,7 +222,11 @@ impl<K: Kind> Subject<K> {
 
     /// The member's volume on its host.
     pub async fn volume(&self, ordinal: u16) -> Result<VolumeDir> {
-        VolumeDir::find(&self.stage.client, &self.stage.namespace, &self.claim(ordinal)).await
+        self.volume_of(&self.pod(ordinal)).await
+    }
+
+    pub async fn volume_of(&self, pod: &str) -> Result<VolumeDir> {
+        VolumeDir::find(&self.stage.client, &self.stage.namespace, &format!("data-{pod}")).await
     }
 
     pub async fn secret_value(&self, secret: &str, key: &str) -> Result<String> {

@@ -28,13 +28,19 @@ pub async fn leader(client: &Client) -> Result<Target> {
     leader_since(client, Timestamp::UNIX_EPOCH).await
 }
 
-/// The pod that holds the Lease and has renewed it after `since`. A dead leader still holds it for a while.
-pub async fn leader_since(client: &Client, since: Timestamp) -> Result<Target> {
+/// The identity that holds the Lease and has renewed it after `since`. A dead leader still holds it for a while.
+pub async fn holder_since(client: &Client, since: Timestamp) -> Result<String> {
     let lease = Api::<Lease>::namespaced(client.clone(), OPERATOR_NAMESPACE).get(LEASE).await?;
     let spec = lease.spec.context("the operator's Lease is empty")?;
     let holder = spec.holder_identity.context("the operator's Lease has no holder")?;
     let renewed = spec.renew_time.is_some_and(|time| time.0 > since);
     ensure!(renewed, "{holder} has not renewed the Lease since {since}");
+    Ok(holder)
+}
+
+/// The pod of [`holder_since`].
+pub async fn leader_since(client: &Client, since: Timestamp) -> Result<Target> {
+    let holder = holder_since(client, since).await?;
     let pods = pods(client).await?;
     // The holder's identity begins with the name of its pod.
     let pod = pods.iter().find(|pod| pod.metadata.name.as_ref().is_some_and(|name| holder.starts_with(name)));

@@ -32,6 +32,12 @@ const FILL: &str =
     "for part in 1 2; do dd if=/dev/zero of=\"$1/.ballast$part\" bs=1k 2>/dev/null || true; done
 sync -f \"$1\"";
 const FREE: &str = "rm -f \"$1\"/.ballast?";
+/// Temporary files may disappear meanwhile.
+const READ_ONLY: &str = "chmod -fR a-w \"$1\" || chmod -R a-w \"$1\"";
+/// The top folder belongs to root.
+const WRITABLE: &str = "chmod -fR u+w \"$1\" || true; chmod a+w \"$1\"";
+const OVERWRITE: &str =
+    "printf damage | dd of=\"$(find \"$1\" -path \"*/$2\")\" bs=1 seek=8000 conv=notrunc status=none";
 const WIPE: &str = "find \"$1\" -mindepth 1 -delete";
 
 /// A small volume on each worker, with a separate StorageClass. The volumes are deleted when dropped.
@@ -139,6 +145,19 @@ impl VolumeDir {
         fault.undo_in_host(&self.host, FREE, &[&self.path]);
         shell(&self.host, FILL, &[&self.path]).await?;
         Ok(fault)
+    }
+
+    /// Takes the right to write from all files and folders, until the fault ends. Files that are open stay writable.
+    pub async fn make_read_only(&self) -> Result<Fault> {
+        let mut fault = Fault::new(format!("volume {} read-only", self.path));
+        fault.undo_in_host(&self.host, WRITABLE, &[&self.path]);
+        shell(&self.host, READ_ONLY, &[&self.path]).await?;
+        Ok(fault)
+    }
+
+    /// Overwrites a few bytes in the first page of the file whose path ends with `file`.
+    pub async fn overwrite_bytes(&self, file: &str) -> Result<()> {
+        shell(&self.host, OVERWRITE, &[&self.path, file]).await.map(drop)
     }
 
     pub async fn wipe(&self) -> Result<()> {

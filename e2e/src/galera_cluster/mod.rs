@@ -84,7 +84,7 @@ impl Subject<GaleraCluster> {
     pub async fn account_with(&self, user: &str, password: &str) -> Result<Account> {
         let (user, password, database) = (user.to_owned(), password.to_owned(), DATABASE.to_owned());
         let host = self.stage.service_address(&self.name).await?;
-        Ok(Account { host, port: MYSQL_PORT, user, password, database })
+        Ok(Account { host, port: MYSQL_PORT, user, password, database, application: self.application() })
     }
 
     async fn account_at(&self, service: &str) -> Result<Account> {

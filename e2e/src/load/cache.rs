@@ -12,6 +12,7 @@ use quartet_history::cache::{CacheAnswer, CacheRequest, check};
 use super::record::Record;
 use super::{Clients, Stop};
 use crate::wait::until;
+use crate::witness::Application;
 
 const KEYS: u64 = 6;
 const CLIENTS_PER_MEMBER: u64 = 3;
@@ -28,8 +29,9 @@ pub struct CacheLoad {
 
 impl CacheLoad {
     /// `urls` has one URL per member.
-    pub fn start(urls: &[String]) -> Result<Self> {
-        let (record, mut clients) = (Arc::<Record<_, _>>::default(), Clients::default());
+    pub fn start(application: Application, urls: &[String]) -> Result<Self> {
+        let record = Record::new(application);
+        let mut clients = Clients::default();
         for (number, url) in (0..).zip(urls) {
             for place in 0..CLIENTS_PER_MEMBER {
                 let member = SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE);

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::record::{PAUSE, Record, Report};
 use super::{Clients, Stop};
 use crate::wait::until;
+use crate::witness::Application;
 
 /// How long clients retry a request in most scenarios.
 pub const RETRY_DEADLINE: Duration = Duration::from_secs(20);
@@ -34,8 +35,9 @@ pub struct LockLoad {
 
 impl LockLoad {
     /// `url` is that of the Service or of a member.
-    pub fn start(url: &str, retry_deadline: Duration) -> Result<Self> {
-        let (record, mut clients) = (Arc::<Record<_, _>>::default(), Clients::default());
+    pub fn start(application: Application, url: &str, retry_deadline: Duration) -> Result<Self> {
+        let record = Record::new(application);
+        let mut clients = Clients::default();
         for number in 0..COMPETITORS * RESOURCES {
             let client = Client {
                 number,

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::record::Record;
 use super::{Clients, Stop};
 use crate::wait::until;
+use crate::witness::Application;
 
 const QUEUES: u32 = 4;
 const CLIENTS_PER_MEMBER: u32 = 4;
@@ -31,8 +32,9 @@ pub struct QueueLoad {
 
 impl QueueLoad {
     /// `urls` has one URL per member.
-    pub fn start(urls: &[String]) -> Result<Self> {
-        let (record, mut clients) = (Arc::<Record<_, _>>::default(), Clients::default());
+    pub fn start(application: Application, urls: &[String]) -> Result<Self> {
+        let record = Record::new(application);
+        let mut clients = Clients::default();
         let each = urls.iter().flat_map(|url| [url; CLIENTS_PER_MEMBER as usize]);
         for (number, url) in (0..).zip(each) {
             let member = SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE);

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use quartet_client::ClientError;
 use quartet_history::{Operation, Outcome};
+
+use crate::witness::Application;
 
 /// Enough for hours of load.
 const OPERATIONS_MAX: usize = 5_000_000;
@@ -18,6 +20,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Record<Q, A> {
     began: Instant,
+    application: Application,
     report: Mutex<Report<Q, A>>,
 }
 
@@ -31,14 +34,12 @@ pub struct Report<Q, A> {
     pub slowest: Duration,
 }
 
-impl<Q, A> Default for Record<Q, A> {
-    fn default() -> Self {
-        let nothing = Report { history: Vec::new(), refusals: Vec::new(), slowest: Duration::ZERO };
-        Self { began: Instant::now(), report: Mutex::new(nothing) }
-    }
-}
-
 impl<Q: Clone + Debug, A: Clone> Record<Q, A> {
+    pub(super) fn new(application: Application) -> Arc<Self> {
+        let nothing = Report { history: Vec::new(), refusals: Vec::new(), slowest: Duration::ZERO };
+        Arc::new(Self { began: Instant::now(), application, report: Mutex::new(nothing) })
+    }
+
     pub(super) fn now_us(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
@@ -60,7 +61,7 @@ impl<Q: Clone + Debug, A: Clone> Record<Q, A> {
         let mut may_be_applied = false;
         let outcome = loop {
             let (asked, at_us) = (Instant::now(), self.now_us());
-            let answered = ask(request.clone()).await;
+            let answered = self.application.attempt(ask(request.clone()), Result::is_ok).await;
             let took = asked.elapsed();
             let error = match answered {
                 Ok(answer) => {

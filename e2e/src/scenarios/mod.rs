@@ -13,6 +13,7 @@ macro_rules! scenarios {
             exclusive: false,
             on_kind: false,
             forbids_copies: false,
+            has_faults: true,
             deadline: Duration::from_mins(15),
             tier: $crate::scenarios::Tier::InTurn,
             server: None,
@@ -58,6 +59,8 @@ pub struct Scenario {
     pub on_kind: bool,
     /// It fails if a member that had data receives a full copy.
     pub forbids_copies: bool,
+    /// If false, it fails when a resource reports a finding. Load and planned operations are no faults.
+    pub has_faults: bool,
     pub deadline: Duration,
     pub tier: Tier,
     /// Its image is provided, and resources of its kind that name no version get this one.
@@ -100,6 +103,11 @@ impl Scenario {
 
     const fn no_copies(mut self) -> Self {
         self.forbids_copies = true;
+        self
+    }
+
+    const fn no_faults(mut self) -> Self {
+        self.has_faults = false;
         self
     }
 

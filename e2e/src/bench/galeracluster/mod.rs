@@ -145,7 +145,7 @@ impl rates::Peer for Server {
     }
 
     async fn client(&self, _: usize) -> Result<Client> {
-        let Account { host, port, user, password, database } = &self.account;
+        let Account { host, port, user, password, database, .. } = &self.account;
         let options = OptsBuilder::default().ip_or_hostname(host).tcp_port(*port).prefer_socket(false);
         let options = options.user(Some(user)).pass(Some(password)).db_name(Some(database));
         let connecting = tokio::time::timeout(SOON, Conn::new(options.ssl_opts(self.tls.clone())));

@@ -20,6 +20,7 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 
 use super::Clients;
 use crate::wait::until;
+use crate::witness::Application;
 use worker::Worker;
 
 pub const ACCOUNTS: u32 = 100;
@@ -36,6 +37,8 @@ pub struct Account {
     pub user: String,
     pub password: String,
     pub database: String,
+    /// Records the attempts of a load with this account.
+    pub application: Application,
 }
 
 impl Account {

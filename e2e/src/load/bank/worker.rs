@@ -80,8 +80,10 @@ impl Worker {
         self.began = Instant::now();
         let found_closed = if pings_first(self.number) { self.ping().await } else { None };
         let (mut lost, mut refused, mut acknowledged) = (vec![], 0, false);
+        let application = self.account.application.clone();
+        let is_served = |attempt: &Attempt| matches!(attempt, Attempt::Done | Attempt::Conflict);
         while self.began.elapsed() < self.options.retry_deadline {
-            match self.attempt(id, work).await {
+            match application.attempt(Box::pin(self.attempt(id, work)), is_served).await {
                 Attempt::Done => {
                     acknowledged = true;
                     break;

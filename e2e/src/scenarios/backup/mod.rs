@@ -41,11 +41,11 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "pods killed during a backup over HTTPS and a restore to a time amid transfers: the balances add up";
     "backup-sharded-17" = life::run::<vectors::Vectors>, server(POSTGRES_17), on_kind, within_mins(25):
         "the same with PostgreSQL 17 and pgvector: the nearest neighbors are found again";
-    "sharded-move" = moves::run, server(POSTGRES_17), on_kind, exclusive, within_mins(25):
+    "sharded-move" = moves::run, server(POSTGRES_17), on_kind, exclusive, within_mins(25), no_faults:
         "a blocked and canceled move; then more shards and version 17 amid transfers, with the operator killed";
     "backup-standby" = standby::run, on_kind, within_mins(20):
         "a standby follows through a failover and a kill; without source and bucket it is promoted, and the balances add up";
-    "backup-to-a-time" = to_a_time::run, server(POSTGRES_17), on_kind, within_mins(20):
+    "backup-to-a-time" = to_a_time::run, server(POSTGRES_17), on_kind, within_mins(20), no_faults:
         "with the manual's manifests and commands, an application gets its dropped table back";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";

@@ -36,7 +36,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "scaled from one to three members, killed, deleted: no acknowledged write is lost, the volumes are kept";
     "galera-life-11-8" = life::whole, server(MARIADB_11_8), on_kind:
         "the same with MariaDB 11.8: TLS, state transfers, and a crash of all members";
-    "galera-upgrade-11-8" = changes::upgraded, server(MARIADB_11_8), on_kind, exclusive, within_mins(20):
+    "galera-upgrade-11-8" = changes::upgraded, server(MARIADB_11_8), on_kind, exclusive, within_mins(20), no_faults:
         "from MariaDB 10.11 to 11.8 with TLS and under load: no acknowledged write is lost";
 
     // One series has all network faults that run beside others: the rules of a host share a chain and its counters.
@@ -54,11 +54,11 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-statement-cut-off" = interrupted_ddl::interrupted, series("galera-crashes"), on_kind, exclusive, within_mins(20):
         "all killed during ALTER TABLE: the cluster recovers without help, with the same complete data on all members";
 
-    "galera-basics" = basics::written_once_read_everywhere, series("galera-members"):
+    "galera-basics" = basics::written_once_read_everywhere, series("galera-members"), no_faults:
         "all members return what was written through the proxies, and invalid passwords are rejected";
-    "galera-updates" = contention::read_and_written, series("galera-members"):
+    "galera-updates" = contention::read_and_written, series("galera-members"), no_faults:
         "clients of one member read and then update the same row: no update is lost";
-    "galera-rest" = life::hibernated_and_recreated, series("galera-members"), within_mins(20), no_copies:
+    "galera-rest" = life::hibernated_and_recreated, series("galera-members"), within_mins(20), no_copies, no_faults:
         "hibernated and resumed, deleted and recreated on its volumes: the same UUID, and no data is lost";
     "galera-paused" = partitions::paused, series("galera-members"), on_kind, no_copies:
         "a member paused for 20 s: the others serve clients, and it recovers without help";
@@ -76,15 +76,15 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
 
     "galera-resync" = resync::from_one_member:
         "members with different rows get those of the annotated one, under load: no acknowledged write is lost";
-    "galera-import" = import::from_a_running_server, within_mins(20):
+    "galera-import" = import::from_a_running_server, within_mins(20), no_faults:
         "a running server is imported under load, with TLS: users only read until the end, and no write is lost";
     "galera-input" = invalid_input::reported:
         "mistakes of users are reported in a condition, and the cluster keeps working";
-    "galera-storage-growth" = volume_growth::of_galera_cluster:
+    "galera-storage-growth" = volume_growth::of_galera_cluster, no_faults:
         "volumes grow if their StorageClass allows it; otherwise a condition gives the reason";
 
     // Hosts are lost before they are drained, which can move both proxies to one host.
-    "galera-contention" = contention::same_few_rows, series("galera-timed"), exclusive:
+    "galera-contention" = contention::same_few_rows, series("galera-timed"), exclusive, no_faults:
         "clients of all members change the same few rows: no change is lost or partly applied";
     "galera-killed" = kills::one_and_two, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies:
         "one member killed: clients wait at most 2 s; any two of three servers or pods killed: writable within 30 s";
@@ -102,7 +102,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a host lost, then another server killed: the last member is writable within 15 s, and the cluster recovers";
     "galera-host-and-all-crash" = lost_hosts::lost_and_all_others_crash, series("galera-timed"), on_kind, exclusive, within_mins(25):
         "a host lost, then all other servers killed: writable within 60 s without help, no acknowledged write is lost";
-    "galera-drained" = changes::drained, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies:
+    "galera-drained" = changes::drained, series("galera-timed"), on_kind, exclusive, within_mins(20), no_copies, no_faults:
         "hosts drained one by one under load: one member at a time, no operation loses more than one connection";
     "galera-writer" = writer::one_at_a_time, series("galera-timed"), on_kind, exclusive:
         "the writer restarted and killed: never two writers, the next one serves within 10 s and stays the writer";
@@ -111,10 +111,10 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-data-lost" = bad_volumes::acknowledged_data_lost, series("galera-timed"), on_kind, exclusive, within_mins(20):
         "only an outdated member is left: it bootstraps only with the user's consent, and the status explains how";
 
-    "galera-password" = changes::password, exclusive:
+    "galera-password" = changes::password, exclusive, no_faults:
         "a changed password takes effect without a restart or a broken connection";
-    "galera-queued" = changes::queued, exclusive:
+    "galera-queued" = changes::queued, exclusive, no_faults:
         "settings changed under load, new connections may wait: each client is disconnected at most once";
-    "galera-changes" = changes::rolled_and_scaled, on_kind, exclusive, within_mins(30):
+    "galera-changes" = changes::rolled_and_scaled, on_kind, exclusive, within_mins(30), no_faults:
         "settings, image, 3→5→3 members: each change disconnects a client at most once, the first restart twice";
 };

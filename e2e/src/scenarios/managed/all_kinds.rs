@@ -82,10 +82,10 @@ impl Data {
         let mut data = Self {
             all: all.clone(),
             locks: HeldLocks::acquire(&all.sync, Duration::from_hours(2)).await?,
-            messages: Writes::new("SyncCluster"),
-            files: Writes::new("StorageCluster"),
-            galera_rows: Writes::new("GaleraCluster"),
-            sharded_rows: Writes::new("ShardedDatabase"),
+            messages: Writes::new(&all.sync),
+            files: Writes::new(&all.storage),
+            galera_rows: Writes::new(&all.galera),
+            sharded_rows: Writes::new(&all.sharded),
         };
         data.write_during(async { Ok(()) }).await?;
         Ok(data)

@@ -124,7 +124,7 @@ pub(super) async fn run<C: Routine>(stage: Stage) -> Result<()> {
 
     let client = C::new(&cluster).await?;
     let write = async |number| client.write(number).await;
-    let mut writes = Writes::new("the resource").with_outage_max(DEADLINE);
+    let mut writes = Writes::new(&cluster).with_outage_max(DEADLINE);
     writes.fill(C::BALLAST, write).await?;
 
     let slow = network::slow_between_pods(&stage.client, C::KIB_PER_SECOND).await?;

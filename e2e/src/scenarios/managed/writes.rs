@@ -8,6 +8,9 @@ use anyhow::{Result, ensure};
 use futures::future::join_all;
 use tokio::time::MissedTickBehavior;
 
+use crate::subject::{Kind, Subject};
+use crate::witness::Application;
+
 const PACE: Duration = Duration::from_millis(100);
 /// Without an acknowledgment for this long, the system counts as unavailable.
 const OUTAGE_MAX: Duration = Duration::from_mins(2);
@@ -20,15 +23,22 @@ const AT_ONCE: i64 = 20;
 
 /// `T`: what an acknowledgment says.
 pub(super) struct Writes<T> {
-    kind: &'static str,
+    resource: String,
+    application: Application,
     next: i64,
     outage_max: Duration,
     pub(super) acknowledged: BTreeMap<i64, T>,
 }
 
 impl<T> Writes<T> {
-    pub(super) fn new(kind: &'static str) -> Self {
-        Self { kind, next: 1, outage_max: OUTAGE_MAX, acknowledged: BTreeMap::new() }
+    pub(super) fn new(resource: &Subject<impl Kind>) -> Self {
+        Self {
+            resource: resource.title(),
+            application: resource.application(),
+            next: 1,
+            outage_max: OUTAGE_MAX,
+            acknowledged: BTreeMap::new(),
+        }
     }
 
     pub(super) fn with_outage_max(self, outage_max: Duration) -> Self {
@@ -50,7 +60,7 @@ impl<T> Writes<T> {
                         last = Instant::now();
                     }
                     Err(error) => {
-                        ensure!(last.elapsed() < OUTAGE_MAX, "{} is not filled: {error:#}", self.kind);
+                        ensure!(last.elapsed() < OUTAGE_MAX, "{} is not filled: {error:#}", self.resource);
                     }
                 }
             }
@@ -72,7 +82,8 @@ impl<T> Writes<T> {
             ticks.tick().await;
             let number = self.next;
             self.next += 1;
-            let written = tokio::time::timeout(ATTEMPT_DEADLINE, write(number)).await;
+            let attempt = self.application.attempt(write(number), Result::is_ok);
+            let written = tokio::time::timeout(ATTEMPT_DEADLINE, attempt).await;
             match written.unwrap_or_else(|late| Err(late.into())) {
                 Ok(answer) => {
                     self.acknowledged.insert(number, answer);
@@ -80,13 +91,17 @@ impl<T> Writes<T> {
                     left -= usize::from(ending.get());
                 }
                 Err(error) => {
-                    ensure!(last.elapsed() < self.outage_max, "{} accepts no writes: {error:#}", self.kind);
+                    ensure!(
+                        last.elapsed() < self.outage_max,
+                        "{} accepts no writes: {error:#}",
+                        self.resource
+                    );
                     *errors.entry(error.root_cause().to_string()).or_default() += 1;
                 }
             }
         }
         let count = self.acknowledged.len() - before;
-        println!("    {}: {count} writes, longest pause {longest:.1?}, errors: {errors:?}", self.kind);
+        println!("    {}: {count} writes, longest pause {longest:.1?}, errors: {errors:?}", self.resource);
         Ok(())
     }
 }

@@ -94,7 +94,7 @@ pub(super) async fn refused(stage: Stage) -> Result<()> {
 pub(super) async fn last_accepted(stage: Stage) -> Result<()> {
     let spec = json!({"replicas": 3, "partitions": 4, "storage": {"size": "64Mi"}});
     let cluster = Cluster::create_within(&stage, "demo", spec, READY).await?;
-    let load = LockLoad::start(&cluster.url().await?, RETRY_DEADLINE)?;
+    let load = LockLoad::start(cluster.application(), &cluster.url().await?, RETRY_DEADLINE)?;
     load.wait_served(SOON).await?;
 
     // No part of a refused spec takes effect, and lost objects are recreated according to the last accepted one.

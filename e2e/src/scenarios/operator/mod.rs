@@ -33,9 +33,9 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "deletion keeps only the volumes, and with the policy Delete nothing";
     "quorum-recovered" = lost_quorum::recovered, on_kind:
         "a SyncCluster and a StorageCluster lose two of three volumes, and continue from the third as the docs say";
-    "storage-growth" = volume_growth::of_sync_cluster:
+    "storage-growth" = volume_growth::of_sync_cluster, no_faults:
         "volumes grow if their StorageClass allows it; otherwise a condition gives the reason";
-    "hibernation" = hibernation::hibernated:
+    "hibernation" = hibernation::hibernated, no_faults:
         "hibernation stops all pods and keeps volumes and locks";
     "paused" = hibernation::paused:
         "while paused, the operator changes nothing; afterwards it applies the pending changes";
@@ -47,6 +47,6 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the operator killed at random moments of creation, scaling, rollout and hibernation: all clusters converge";
     "operator-killed-beside-losses" = convergence::killed_beside_losses, on_kind, exclusive:
         "the same while leaders, processes, volumes and a host are lost: all that is possible is repaired";
-    "steady-state" = steady_state::writes_nothing, on_kind, exclusive:
+    "steady-state" = steady_state::writes_nothing, on_kind, exclusive, no_faults:
         "with 20 idle clusters, the operator writes only its Lease for 2 minutes";
 };

@@ -16,12 +16,12 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = life::primaries_lost, on_kind, exclusive, core, no_copies:
         "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
-    "sharded-import" = import::run, on_kind:
+    "sharded-import" = import::run, on_kind, no_faults:
         "an import from a plain PostgreSQL with TLS, under writes: equal rows, and nothing is left there";
     "sharded-whole-life-17" = life::whole_life, server(POSTGRES_17), on_kind:
         "the whole life with PostgreSQL 17";
-    "sharded-postgres-17" = settings::run, server(POSTGRES_17), on_kind:
+    "sharded-postgres-17" = settings::run, server(POSTGRES_17), on_kind, no_faults:
         "PostgreSQL 17 with extensions and a locale; switchovers and changed parameters lose no confirmed row";
-    "sharded-postgres-18" = settings::run, server(POSTGRES_18), on_kind:
+    "sharded-postgres-18" = settings::run, server(POSTGRES_18), on_kind, no_faults:
         "the same with PostgreSQL 18";
 };

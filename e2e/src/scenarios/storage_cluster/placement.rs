@@ -28,7 +28,7 @@ fn spec(replicas: usize, copies: usize) -> Value {
 pub(super) async fn come_and_go(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "files", spec(3, 3)).await?;
     let client = cluster.client().await?;
-    let uploads = Uploads::start(&client);
+    let uploads = Uploads::start(&cluster, &client);
     // More files than arrive while the members change, so that a share of new files alone is too small.
     uploads.more(1000).await?;
     for members in [5, 3] {
@@ -48,7 +48,7 @@ pub(super) async fn come_and_go(stage: Stage) -> Result<()> {
 pub(super) async fn learners(stage: Stage) -> Result<()> {
     let cluster = Cluster::create_within(&stage, "files", spec(7, 3), DEADLINE).await?;
     let client = cluster.client().await?;
-    let uploads = Uploads::start(&client);
+    let uploads = Uploads::start(&cluster, &client);
     uploads.more(200).await?;
 
     let target = cluster.target(5).await?;
@@ -79,7 +79,7 @@ pub(super) async fn learners(stage: Stage) -> Result<()> {
 pub(super) async fn replace_after(stage: Stage) -> Result<()> {
     let cluster = Cluster::create_within(&stage, "files", spec(5, 3), DEADLINE).await?;
     let client = cluster.client().await?;
-    let uploads = Uploads::start(&client);
+    let uploads = Uploads::start(&cluster, &client);
     uploads.more(200).await?;
     uploads.read_back(&client).await?;
     spread(&cluster, &client, 5, 3).await?;
@@ -110,7 +110,7 @@ pub(super) async fn zones(stage: Stage) -> Result<()> {
     ensure!(workers.len() == 3, "needs three workers: {workers:?}");
     let cluster = Cluster::create_within(&stage, "files", spec(5, 2), DEADLINE).await?;
     let client = cluster.client().await?;
-    let uploads = Uploads::start(&client);
+    let uploads = Uploads::start(&cluster, &client);
     uploads.more(100).await?;
     label(&stage, &workers, [Some("a"), Some("b"), Some("c")]).await?;
     let moved = async {

@@ -25,15 +25,18 @@ pub(super) struct Uploads {
 }
 
 impl Uploads {
-    pub(super) fn start(client: &StorageClient) -> Self {
+    pub(super) fn start(cluster: &Cluster, client: &StorageClient) -> Self {
         let (acknowledged, mut writers) = (Arc::new(Mutex::new(Vec::new())), Clients::default());
+        let application = cluster.application();
         for writer in 0..WRITERS {
+            let application = application.clone();
             let (client, acknowledged) = (client.clone(), Arc::clone(&acknowledged));
             writers.add(async move |stop| {
                 for number in (0..).take_while(|_| !stop.is_requested()) {
                     let name = format!("{writer}-{number}");
+                    let upload = Uploaded::upload(&client, &name, SIZES[number % SIZES.len()]);
                     // Failed uploads were not acknowledged.
-                    if let Ok(file) = Uploaded::upload(&client, &name, SIZES[number % SIZES.len()]).await {
+                    if let Ok(file) = application.attempt(upload, Result::is_ok).await {
                         acknowledged.lock().await.push(file);
                     }
                     tokio::time::sleep(PACE).await;

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(6);
 pub(super) async fn cache(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "cache", json!({"replicas": 3})).await?;
     let urls: Vec<String> = cluster.member_urls().await?.into_values().collect();
-    let load = CacheLoad::start(&urls)?;
+    let load = CacheLoad::start(cluster.application(), &urls)?;
     load.wait_served(3, SOON).await?;
 
     let (home, led) = cluster.leader().await?;
@@ -66,7 +66,7 @@ pub(super) async fn cache(stage: Stage) -> Result<()> {
 pub(super) async fn queues(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "queues", json!({"replicas": 3})).await?;
     let urls: Vec<String> = cluster.member_urls().await?.into_values().collect();
-    let load = QueueLoad::start(&urls)?;
+    let load = QueueLoad::start(cluster.application(), &urls)?;
     load.wait_served(SOON).await?;
     for _ in 0..2 {
         let (leader, led) = cluster.leader().await?;

@@ -25,7 +25,7 @@ impl Loaded {
     pub(super) async fn create(stage: &Stage, retry_deadline: Duration) -> Result<Self> {
         let cluster = Cluster::create(stage, "locks", json!({"replicas": 3})).await?;
         let held_locks = HeldLocks::acquire(&cluster, Duration::from_mins(15)).await?;
-        let load = LockLoad::start(&cluster.url().await?, retry_deadline)?;
+        let load = LockLoad::start(cluster.application(), &cluster.url().await?, retry_deadline)?;
         load.wait_served(SOON).await?;
         Ok(Self { cluster, load, held_locks })
     }

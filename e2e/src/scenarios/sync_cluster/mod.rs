@@ -25,7 +25,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a key's home killed, a member paused for 6 s: no stale reads, and writes succeed again within 10 s";
     "queues-killed-leader" = cache_and_queues::queues, on_kind, core:
         "the main leader killed twice under load: no message is lost, or delivered to two consumers at once";
-    "members-come-and-go" = scaling::members, exclusive:
+    "members-come-and-go" = scaling::members, exclusive, no_faults:
         "3→5→3→1→3 members under load: only retryable 503s, no data is lost, removed volumes are deleted";
     "image-change" = image_change::rolled, on_kind, exclusive:
         "a rolling image change under load: one member at a time, the main leaders last, only retryable 503s";

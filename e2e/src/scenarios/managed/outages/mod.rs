@@ -76,7 +76,7 @@ async fn in_zones<C: Client>(stage: &Stage, workers: &[String]) -> Result<()> {
         Ok(())
     };
 
-    let mut writes = Writes::new("the resource");
+    let mut writes = Writes::new(&cluster);
     try_join!(Box::pin(in_turn), Box::pin(writes.run(&ending, write)))?;
     client.check(&cluster, &writes).await?;
 
