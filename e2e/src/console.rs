@@ -1,5 +1,8 @@
 //! Tests the web console of `quartet-node dev` in a real browser: every page and its buttons.
 
+mod connection;
+mod failover;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -30,10 +33,12 @@ pub const HOSTILE: &str = "<img src=x onerror=document.title='taken'>";
 const LOCKS: usize = 1000;
 
 pub async fn check(paths: &Paths, profile: &str) -> Result<()> {
-    with_dev(paths, profile, "console", ARGUMENTS, pages(paths)).await
+    let data = tempfile::tempdir()?;
+    let arguments = format!("{ARGUMENTS} --data {}", data.path().display());
+    with_dev(paths, profile, "console", &arguments, pages(paths, data.path())).await
 }
 
-async fn pages(paths: &Paths) -> Result<()> {
+async fn pages(paths: &Paths, data: &Path) -> Result<()> {
     let http = quartet_client::http().build()?;
     until("all resources to be ready", UP_WITHIN, async || {
         let fleet: Value = http.get(format!("{CONSOLE}/api")).send().await?.json().await?;
@@ -47,8 +52,10 @@ async fn pages(paths: &Paths) -> Result<()> {
         unknown_pages(&window).await.context("unknown pages")?;
         overview(&window).await.context("overview")?;
         sync(&window).await.context("SyncCluster")?;
+        connection::check(&window).await.context("a lost connection")?;
         storage(&window, paths).await.context("StorageCluster")?;
-        sharded(&window).await.context("ShardedDatabase")
+        sharded(&window).await.context("ShardedDatabase")?;
+        failover::check(&window, data).await.context("a failover")
     })
     .await
 }
@@ -187,10 +194,23 @@ async fn many_locks(window: &Window) -> Result<()> {
     window.shows("#live", "100 of 1,000 locks").await?;
     window.shows("#queues", HOSTILE).await?;
     is_escaped(window).await?;
+    long_table_has_a_hint(window).await?;
     window.screenshot("synccluster").await?;
     window.fill(".filter input", "0999").await?;
     window.shows("#locks", "orders/0999").await?;
     window.shows_no_more("#locks", "orders/0001").await
+}
+
+/// The lower edge of the table shows a hint, until the last row is in sight.
+async fn long_table_has_a_hint(window: &Window) -> Result<()> {
+    let at_edge = "const table = document.querySelector('#locks .scroll');
+        table.scrollIntoView({block: 'center'});
+        const {left, bottom} = table.getBoundingClientRect();
+        const hint = () => document.elementFromPoint(left + 10, bottom - 10) === table ? table.dataset.more : null;
+        return [table.scrollHeight, 0].map((top) => { table.scrollTop = top; return hint(); })";
+    let hints = window.run(at_edge).await?;
+    ensure!(hints == json!([null, "Scroll to see all 100 rows"]), "{hints}");
+    Ok(())
 }
 
 async fn storage(window: &Window, paths: &Paths) -> Result<()> {
@@ -247,6 +267,8 @@ async fn bucket(window: &Window, file: &Path) -> Result<()> {
     // The MD5 of the new content.
     window.shows("#objects", "900150983cd24fb0").await?;
     presigned_form(window, file).await?;
+    window.open(&format!("{CONSOLE}/storage/default/files")).await?;
+    window.shows("#buckets", "6 B").await?;
     window.open(&format!("{CONSOLE}/storage/default/files?bucket=reports")).await?;
     window.shows("#usage", "6 B").await?;
     window.screenshot("bucket").await?;

@@ -3,32 +3,66 @@
 
 const live = document.getElementById("live");
 const link = document.getElementById("link");
+const lost = document.getElementById("lost");
 
 // ---- Live updates ----
 
+// The console sends an event at least every three seconds. A connection that hangs causes no error, only silence.
+const SILENCE_MS = 10000;
+const RETRY_MS = 3000;
+
 let events;
+let retry;
+let silence;
+// The last time at which the content was known to be current.
+let currentAt = new Date();
 
 function follow() {
   events?.close();
+  clearTimeout(retry);
   events = new EventSource(live.dataset.live + location.search);
   events.addEventListener("content", (event) => {
-    showState("live", "live");
     const next = document.createElement("div");
     next.innerHTML = event.data;
     labelCells(next);
     update(live, next);
+    showState("live", "live");
+    heard();
   });
-  events.addEventListener("same", () => showState("live", "live"));
+  // After a loss, only new content makes the page live again.
+  events.addEventListener("alive", heard);
   events.onerror = () => {
-    showState("lost", "connection lost, trying again");
+    showLoss();
     // The browser does not reconnect after an error response, for example because the session has expired.
-    if (events.readyState === EventSource.CLOSED) setTimeout(follow, 3000);
+    if (events.readyState === EventSource.CLOSED) retry = setTimeout(follow, RETRY_MS);
   };
+}
+
+function heard() {
+  if (link.dataset.state === "live") currentAt = new Date();
+  watchForSilence();
+}
+
+function watchForSilence() {
+  clearTimeout(silence);
+  silence = setTimeout(() => {
+    showLoss();
+    follow();
+    watchForSilence();
+  }, SILENCE_MS);
+}
+
+function showLoss() {
+  if (link.dataset.state === "lost") return;
+  lost.querySelector("time").textContent = currentAt.toLocaleString();
+  showState("lost", "connection lost, trying again");
 }
 
 function showState(state, text) {
   link.dataset.state = state;
   link.textContent = text;
+  lost.hidden = state !== "lost";
+  live.classList.toggle("lost", state === "lost");
 }
 
 // Narrow screens show a column's name in each cell, in place of the table's head.
@@ -78,6 +112,7 @@ function change(was, node) {
 if (live) {
   labelCells(live);
   follow();
+  watchForSilence();
   // Reconnect when the page comes back from the browser's cache.
   addEventListener("pageshow", (event) => event.persisted && follow());
 }

@@ -46,6 +46,11 @@ pub struct Summary {
     pub notices: Vec<Notice>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub progress: Vec<LongWork>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// The last change of each primary, and the last failure of each member. Newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<Incident>,
     /// The volumes of a database. For the other kinds, the console asks the members.
     pub volumes: Vec<Usage>,
     pub endpoints: Vec<Endpoint>,
@@ -73,6 +78,48 @@ pub struct LongWork {
     pub started_at: Option<Timestamp>,
     pub bytes: Option<u64>,
     pub total_bytes: Option<u64>,
+}
+
+/// Something that is out of service now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Outage {
+    pub of: OutageScope,
+    /// The member, or the last primary.
+    pub pod: Option<String>,
+    pub since: Timestamp,
+    pub cause: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum OutageScope {
+    Service,
+    Member,
+    Primary,
+}
+
+/// Something that has happened to a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Incident {
+    pub at: Timestamp,
+    pub kind: IncidentKind,
+    /// The member that has failed, or the new primary.
+    pub pod: String,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum IncidentKind {
+    Failure,
+    Failover,
+    /// A planned change of a primary.
+    Switchover,
+}
+
+impl Incident {
+    pub fn primary_change(at: Timestamp, from: &str, to: &str, planned: bool) -> Self {
+        let kind = if planned { IncidentKind::Switchover } else { IncidentKind::Failover };
+        Self { at, kind, pod: to.to_owned(), message: format!("Replaced {from} as the primary.") }
+    }
 }
 
 /// How close a member is to one of its limits.

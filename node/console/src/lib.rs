@@ -6,7 +6,7 @@
 //! | `access` | authentication |
 //! | `live` | live updates of pages |
 //! | `page`, `overview` | the layout of all pages, and the overview |
-//! | `summary`, `backups` | the top of the page of any kind, and its backups |
+//! | `summary`, `history`, `backups` | the top of the page of any kind, its outages and failures, and its backups |
 //! | `statistics` | the tables and running queries of both databases |
 //! | `sync`, `storage`, `galera`, `sharded` | the page of each kind and its part of `/api` |
 //!
@@ -17,6 +17,7 @@ mod api;
 mod backups;
 pub mod fleet;
 mod galera;
+mod history;
 mod live;
 mod overview;
 mod page;

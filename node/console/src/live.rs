@@ -9,17 +9,18 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use futures::Stream;
 use futures::stream;
 use maud::Markup;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::api::{Api, Failure, Shared};
-use crate::fleet::Kind;
-use crate::{backups, galera, overview, page, sharded, storage, summary, sync};
+use crate::fleet::{Kind, Resource};
+use crate::{backups, galera, history, overview, page, sharded, storage, summary, sync};
 
 const EVERY: Duration = Duration::from_secs(2);
+/// A page takes ten seconds of silence for a lost connection, so it gets an event at least this often.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// After this time, a page shows the health of a resource without its data.
 const CONTENT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -58,10 +59,10 @@ impl View {
             return Ok(overview::content(&api.fleet.borrow(), search));
         };
         let resource = api.find(*kind, namespace, name)?;
-        let health = summary::health(&resource, api.fleet.borrow().problem.as_deref());
+        let health = |resource: &Resource| summary::health(resource, api.fleet.borrow().problem.as_deref());
         if *kind == Kind::Storage && search.bucket.is_some() {
-            let objects = storage::buckets::content(api, resource, search).await?;
-            return Ok(maud::html! { (health) (objects) });
+            let objects = storage::buckets::content(api, resource.clone(), search).await?;
+            return Ok(maud::html! { (health(&resource)) (objects) });
         }
         let backups = resource.backups.as_ref().map(backups::section).unwrap_or_default();
         let content = Box::pin(async {
@@ -77,7 +78,11 @@ impl View {
         let content =
             content.unwrap_or_else(|_| Err(Failure::Unavailable("The members do not respond.".into())));
         let content = content.unwrap_or_else(|failure| page::notice(&failure));
-        Ok(maud::html! { (health) (cards) (content) (backups) })
+
+        // Members answer slowly just when their health changes.
+        let resource = api.find(*kind, namespace, name)?;
+        let history = history::section(&resource.summary.history);
+        Ok(maud::html! { (health(&resource)) (cards) (history) (content) (backups) })
     }
 
     async fn page(&self, api: &Api, search: &Search) -> Result<Markup, Failure> {
@@ -122,28 +127,40 @@ async fn followed(
     Ok(follow(api, View::of(names)?, search))
 }
 
-fn follow(api: Arc<Api>, view: View, search: Search) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let begin = (api, String::new(), false);
-    let follow = stream::unfold(begin, move |(api, before, began)| {
-        let (view, search) = (view.clone(), search.clone());
+fn follow(api: Arc<Api>, view: View, search: Search) -> Response {
+    let render = move || {
+        let api = Arc::clone(&api);
+        let view = view.clone();
+        let search = search.clone();
         async move {
-            if began {
+            let content = view.content(&api, &search).await;
+            content.unwrap_or_else(|failure| page::notice(&failure)).into_string()
+        }
+    };
+    events(render)
+}
+
+/// Sends the content first and after each change. In between, and while slow members delay the content, it sends `alive`.
+fn events<Rendering>(render: impl Fn() -> Rendering + Send + 'static) -> Response
+where
+    Rendering: Future<Output = String> + Send + 'static,
+{
+    let changes = stream::unfold((render, None), |(render, before): (_, Option<String>)| async move {
+        loop {
+            if before.is_some() {
                 tokio::time::sleep(EVERY).await;
             }
-            let content = match view.content(&api, &search).await {
-                Ok(content) => content.into_string(),
-                Err(failure) => page::notice(&failure).into_string(),
-            };
-            // Also sent without changes, so that the page can show that it is connected.
-            let event = if content == before {
-                Event::default().event("same").data("")
-            } else {
-                Event::default().event("content").data(&content)
-            };
-            Some((Ok(event), (api, content, true)))
+            let rendering = render();
+            let content = rendering.await;
+            if before.as_ref() != Some(&content) {
+                let event = Event::default().event("content").data(&content);
+                return Some((Ok::<_, Infallible>(event), (render, Some(content))));
+            }
         }
     });
-    Sse::new(follow).keep_alive(KeepAlive::default())
+    // Scripts see neither comments nor events without data.
+    let alive = Event::default().event("alive").data("-");
+    Sse::new(changes).keep_alive(KeepAlive::new().interval(SILENCE_MAX).event(alive)).into_response()
 }
 
 /// `GET /api`
@@ -156,4 +173,29 @@ pub(crate) async fn resources(State(api): Shared) -> Json<Value> {
         }
     }
     Json(fleet)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_hears_from_the_console_while_its_content_is_slow_or_unchanged() {
+        let slow = || async {
+            tokio::time::sleep(CONTENT_TIMEOUT).await;
+            "same".to_owned()
+        };
+        let mut body = events(slow).into_body().into_data_stream();
+
+        let mut contents = 0;
+        for _ in 0..30 {
+            let event = tokio::time::timeout(2 * SILENCE_MAX, body.next()).await.unwrap().unwrap().unwrap();
+            let event = String::from_utf8(event.to_vec()).unwrap();
+            assert!(event.contains("\ndata: "), "a browser drops {event:?}");
+            contents += usize::from(event.starts_with("event: content"));
+        }
+        assert_eq!(contents, 1);
+    }
 }

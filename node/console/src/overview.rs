@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 
 use crate::fleet::{Fleet, Resource};
+use crate::history;
 use crate::live::Search;
 use crate::page::{self, TableRow};
 
@@ -25,9 +26,9 @@ pub(crate) fn content(fleet: &Fleet, search: &Search) -> Markup {
         "No resource matches."
     };
     html! {
-        @if let Some(problem) = &fleet.problem { p.notice.warn { "This may be outdated: " (problem) } }
+        @if let Some(problem) = &fleet.problem { p.notice.warn.outdated { "This may be outdated: " (problem) } }
         p.summary { @if all > 0 { span { b { (ready) " of " (all) } " ready" } } }
-        (page::table(&["State", "Resource", "Members", "Last backup", "Version", "Age"], &rows, empty))
+        (page::table(&["State", "Resource", "Members", "Last failure", "Last backup", "Version", "Age"], &rows, empty))
     }
 }
 
@@ -41,6 +42,7 @@ fn row(resource: &Resource) -> TableRow {
             @for notice in resource.notices() { div.why { (notice.message) } }
         }
         td.number { (resource.members) }
+        td.number { (history::last_failure(&resource.summary.history)) }
         td.number { @if let Some(age) = page::age(backup) { (age) " ago" } @else { span.quiet { "none" } } }
         td { (resource.version) }
         td.number { (page::age(resource.created_at).unwrap_or_default()) }

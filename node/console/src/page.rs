@@ -43,6 +43,10 @@ pub(crate) fn page(
             @if !api.write { span.tag title="Set console.write in the chart's values to change things here" { "read-only" } }
             span #link data-state="wait" { "connecting" }
             @if api.has_login { form method="post" action="/logout" { button.plain { "Log out" } } }
+            p #lost.notice.bad role="alert" hidden {
+                b { "No connection to the console." } " This page shows the state of " time {} ". "
+                a href="" { "Reload" } " it if your login has ended."
+            }
         }
         main {
             div.head {
@@ -152,7 +156,7 @@ impl TableRow {
 pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Markup {
     html! {
         @if rows.is_empty() { p.quiet { (empty) } } @else {
-            div.scroll {
+            div.scroll data-more={ "Scroll to see all " (number(rows.len() as u64)) " rows" } {
                 table {
                     thead { tr { @for head in heads { th { (head) } } } }
                     tbody { @for row in rows { tr.late[row.late] data-key=(row.key) { (row.cells) } } }
@@ -172,6 +176,11 @@ pub(crate) fn figures(figures: &[(&str, String)]) -> Markup {
 pub(crate) fn age(since: Option<Timestamp>) -> Option<String> {
     let seconds = Timestamp::now().duration_since(since?).as_secs().max(0);
     Some(span(u64::try_from(seconds).unwrap_or(0)))
+}
+
+/// `2027-01-31 03:00:00 UTC`
+pub(crate) fn time(at: Timestamp) -> String {
+    at.strftime("%F %T UTC").to_string()
 }
 
 /// An age in `kubectl`'s format: `42s`, `5m`, `3h`, `12d`.

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use crate::api::{Api, TIMEOUT};
 use crate::fleet::{Backups, Detail, Endpoint, LongWork, Member, Members, Notice, Resource, Usage};
-use crate::page;
+use crate::{history, page};
 
 /// What can become full, with the metrics of its use and of its limit.
 type Limit = (&'static str, &'static str, &'static str);
@@ -23,13 +23,14 @@ const HIGH_PERCENT: u64 = 80;
 pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Markup {
     html! {
         div #health {
-            @if let Some(stale) = stale { p.notice.warn { "The state of the resource may be outdated: " (stale) } }
+            @if let Some(stale) = stale { p.notice.warn.outdated { "The state of the resource may be outdated: " (stale) } }
             p.summary {
                 (page::condition(resource))
                 @if !resource.members.is_empty() { span { "members " b { (resource.members) } } }
                 @if !resource.version.is_empty() { span { "version " b { (resource.version) } } }
                 @if let Some(age) = page::age(resource.created_at) { span { "age " b { (age) } } }
             }
+            @for outage in &resource.summary.outages { (history::outage(outage)) }
             @for Notice { reason, message, advice } in &resource.notices() {
                 p.notice.warn {
                     b { (reason) } " " (message)

@@ -177,7 +177,7 @@ async fn contents(
 
 /// Sum of all series of a metric.
 fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
-    const WANTED: [&str; 10] = [
+    const WANTED: [&str; 11] = [
         "state_bytes",
         "state_capacity_bytes",
         "lock_held",
@@ -188,12 +188,18 @@ fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
         "cache_inval_total",
         "cache_get_total",
         "cache_put_total",
+        "cache_reads_total",
     ];
     for line in metrics.lines() {
         let Some((series, value)) = line.rsplit_once(' ') else { continue };
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         let Some(value) = value.parse::<f64>().ok().filter(|_| WANTED.contains(&name)) else { continue };
-        let name = if labels.contains("hit=\"true\"") { "cache_hits_total" } else { name };
+        let name = match name {
+            "cache_get_total" if labels.contains("hit=\"true\"") => "cache_hits_total",
+            "cache_reads_total" if labels.contains("found=\"true\"") => "cache_found_total",
+            "cache_reads_total" => "cache_missing_total",
+            other => other,
+        };
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts, never negative")]
         let value = value as u64;
         let sum = figures.entry(name.to_owned()).or_default();
@@ -204,14 +210,17 @@ fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
     let seen = load(api, &detail!(resource, SyncCluster)).await;
     let of = |name: &str| seen.figures.get(name).copied().unwrap_or_default();
-    let (hits, others) = (of("cache_hits_total"), of("cache_get_total"));
-    let rate = (100 * hits).checked_div(hits + others).map_or("–".into(), |rate| format!("{rate} %"));
+    let share = |part: &str, rest: &str| {
+        let percent = (100 * of(part)).checked_div(of(part) + of(rest));
+        percent.map_or("–".into(), |percent| format!("{percent} %"))
+    };
     Ok(html! {
         (figures(&[
             ("Locks held", number(of("lock_held"))),
             ("Waiting for a lock", number(of("lock_waiting"))),
             ("Messages in flight", number(of("queue_inflight"))),
-            ("Cache hits", rate),
+            ("Cache keys found", share("cache_found_total", "cache_missing_total")),
+            ("Local cache reads", share("cache_hits_total", "cache_get_total")),
             ("Cache values", number(of("cache_items"))),
             ("Invalidations", number(of("cache_inval_total"))),
         ]))
@@ -357,5 +366,8 @@ mod tests {
         add_up(&mut figures, "lock_held{partition=\"0\"} 1\n");
         let found: Vec<_> = figures.iter().map(|(name, value)| (name.as_str(), *value)).collect();
         assert_eq!(found, [("cache_get_total", 1), ("cache_hits_total", 7), ("lock_held", 6)]);
+
+        add_up(&mut figures, "cache_reads_total{found=\"true\"} 5\ncache_reads_total{found=\"false\"} 3\n");
+        assert_eq!((figures["cache_found_total"], figures["cache_missing_total"]), (5, 3));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{fmt::Debug, time::Duration};
 
+use axum::http::Request;
 use futures::StreamExt;
 use kube::{
     Api, Client, Resource,
@@ -10,10 +11,14 @@ use kube::{
 };
 use quartet_console::fleet::{Fleet, Kind, Resource as Shown};
 use serde::de::DeserializeOwned;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tower::BoxError;
 
 use super::{access::Key, fleet};
-use crate::kube::watch::watching;
+use crate::kube::{REQUEST_TIMEOUT, watch::watching};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -41,10 +46,11 @@ impl Watches {
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
         K: Clone + Debug + DeserializeOwned + Send + 'static,
     {
+        let client = with_timeout(self.client.clone());
         let api: Api<K> = if self.namespace.is_empty() {
-            Api::all(self.client.clone())
+            Api::all(client)
         } else {
-            Api::namespaced(self.client.clone(), &self.namespace)
+            Api::namespaced(client, &self.namespace)
         };
         let mut problem = None;
 
@@ -95,6 +101,17 @@ impl Watches {
     }
 }
 
+/// Limits the wait for the start of each answer. A watcher would wait for ever, and the pages would keep showing the last
+/// state as current.
+fn with_timeout(client: Client) -> Client {
+    let namespace = client.default_namespace().to_owned();
+    let send = move |request: Request<kube::client::Body>| {
+        let client = client.clone();
+        async move { Ok::<_, BoxError>(timeout(REQUEST_TIMEOUT, client.send(request)).await??) }
+    };
+    Client::new(tower::service_fn(send), namespace)
+}
+
 /// Identifies a resource, and orders the list.
 fn place(resource: &Shown) -> (&str, Kind, &str) {
     (&resource.namespace, resource.detail.kind(), &resource.name)
@@ -109,7 +126,7 @@ mod tests {
 
     use axum::body::Body;
     use futures::channel::mpsc::{UnboundedSender, unbounded};
-    use http::{Request, Response};
+    use http::Response;
     use serde_json::{Value, json};
 
     use super::*;
@@ -119,6 +136,8 @@ mod tests {
     struct Server {
         names: Vec<&'static str>,
         refused: Vec<&'static str>,
+        /// Requests get no answer.
+        hangs: bool,
         lists: usize,
         /// The open watches. The flag is set for those of SyncClusters.
         watches: Vec<(bool, UnboundedSender<Result<String, Infallible>>)>,
@@ -161,7 +180,14 @@ mod tests {
         let server = Arc::new(Mutex::new(Server { names: vec!["b", "c"], ..Server::default() }));
         let shared = Arc::clone(&server);
         let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-            std::future::ready(Ok::<_, Infallible>(shared.lock().unwrap().answer(&request.uri().to_string())))
+            let mut server = shared.lock().unwrap();
+            let answer = if server.hangs { None } else { Some(server.answer(&request.uri().to_string())) };
+            async move {
+                match answer {
+                    Some(answer) => Ok::<_, Infallible>(answer),
+                    None => std::future::pending().await,
+                }
+            }
         });
         let (sender, fleet) = watch::channel(Fleet::default());
         let watches =
@@ -187,5 +213,13 @@ mod tests {
         assert_eq!(shown_after(|server| server.watches.clear()).await, "ab, outdated");
         assert_eq!(shown_after(|server| server.refused = vec!["watch"]).await, "bc");
         assert_eq!(shown_after(|server| server.names = vec!["d"]).await, "d");
+
+        assert_eq!(shown_after(|server| server.refused.clear()).await, "d");
+        server.lock().unwrap().hangs = true;
+        sleep(Duration::from_mins(2)).await;
+        assert_eq!(shown_after(|_| {}).await, "d, outdated");
+        server.lock().unwrap().hangs = false;
+        sleep(REQUEST_TIMEOUT).await;
+        assert_eq!(shown_after(|_| {}).await, "d");
     }
 }

@@ -3,6 +3,7 @@
 pub mod access;
 mod fleet;
 mod follow;
+mod history;
 mod summary;
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};

@@ -5,11 +5,14 @@ use quartet_console::fleet::{Endpoint, Kind, LongWork, Notice, Summary, Usage};
 use quartet_crds::conditions::Reason;
 use serde_json::Value;
 
-use super::fleet::{condition, text};
+use super::{
+    fleet::{condition, text},
+    history,
+};
 use crate::{galera_cluster, names, sharded_database, storage_cluster, sync_cluster};
 
 /// The conditions that people should know of, each with the status that makes it so.
-const NOTICED: [(&str, &str); 10] = [
+const NOTICED: [(&str, &str); 13] = [
     ("Ready", "False"),
     ("Ready", "Unknown"),
     ("Accepted", "False"),
@@ -20,6 +23,9 @@ const NOTICED: [(&str, &str); 10] = [
     ("Moving", "True"),
     ("Importing", "True"),
     ("WriterRequired", "True"),
+    ("VolumesCannotGrow", "True"),
+    ("QuorumAtRisk", "True"),
+    ("OldStorageClass", "True"),
 ];
 
 pub(super) fn of(kind: Kind, resource: &Value) -> Summary {
@@ -27,6 +33,8 @@ pub(super) fn of(kind: Kind, resource: &Value) -> Summary {
     Summary {
         notices: notices(status),
         progress: items(&status["progress"]).map(running).collect(),
+        outages: history::outages(status),
+        history: history::incidents(status),
         volumes: volumes(status),
         endpoints: endpoints(kind, resource),
         databases: items(&resource["spec"]["databases"]).map(|database| text(&database["name"])).collect(),
@@ -34,7 +42,7 @@ pub(super) fn of(kind: Kind, resource: &Value) -> Summary {
     }
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -120,9 +128,27 @@ fn endpoints(kind: Kind, resource: &Value) -> Vec<Endpoint> {
 
 #[cfg(test)]
 mod tests {
+    use quartet_crds::conditions::Type;
     use serde_json::json;
 
     use super::*;
+
+    /// The page would show nothing else of such a problem.
+    #[test]
+    fn every_condition_that_does_not_affect_ready_is_noticed() {
+        let independent: Vec<_> = Type::ALL
+            .iter()
+            .filter(|r#type| r#type.documentation().0.contains("Ready does not depend"))
+            .collect();
+        assert!(independent.contains(&&Type::QuorumAtRisk));
+
+        for r#type in independent {
+            // A condition that is usually absent names a problem. The others name the good state.
+            let bad = if r#type.documentation().0.contains("Absent otherwise") { "True" } else { "False" };
+            let status = json!({"conditions": [{"type": r#type.as_str(), "status": bad}]});
+            assert_eq!(notices(&status).len(), 1, "{}", r#type.as_str());
+        }
+    }
 
     #[test]
     fn a_summary_has_each_problem_once_and_only_measured_volumes() {

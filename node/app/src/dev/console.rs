@@ -1,5 +1,7 @@
 //! The console for the clusters of `dev`.
 
+mod history;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use clap::Args;
 use futures::FutureExt;
 use futures::future::join_all;
 use jiff::Timestamp;
-use quartet_client::database::{self, Topology};
+use quartet_client::database::{self, Role, Topology};
 use quartet_client::preview::Preview;
 use quartet_console::fleet::{
     Database, Detail, Endpoint, Fleet, Instance, Member, Members, Resource, S3Login, Shard, Sharded, Summary,
@@ -21,6 +23,7 @@ use tokio::sync::watch;
 
 use super::database::spec::Spec;
 use super::{Started, local, token};
+use history::History;
 
 const PORT: u16 = 8080;
 const EVERY: Duration = Duration::from_secs(1);
@@ -105,8 +108,13 @@ fn login(listen: SocketAddr, data: &Path) -> anyhow::Result<(Login, Option<Strin
 
 async fn keep_current(shown: &[Shown], data: &Path, fleet: &watch::Sender<Fleet>) {
     let http = http();
+    let mut histories: Vec<_> = shown.iter().map(|_| History::default()).collect();
     loop {
-        let resources = join_all(shown.iter().map(|resource| resource.now(&http, data))).await;
+        let mut observations = Vec::new();
+        for (resource, history) in shown.iter().zip(&mut histories) {
+            observations.push(resource.now(&http, data, history));
+        }
+        let resources = join_all(observations).await;
         fleet.send_replace(Fleet { resources, problem: None });
         tokio::time::sleep(EVERY).await;
     }
@@ -194,12 +202,15 @@ impl Shown {
         Summary { endpoints: addresses.into_iter().map(endpoint).collect(), ..summary }
     }
 
-    async fn now(&self, http: &reqwest::Client, data: &Path) -> Resource {
+    async fn now(&self, http: &reqwest::Client, data: &Path, history: &mut History) -> Resource {
         let mut detail = self.detail.clone();
         let (ready, why) = match &mut detail {
             Detail::SyncCluster(Members { members, .. })
             | Detail::StorageCluster(Members { members, .. }) => {
                 let asked = join_all(members.iter().map(|member| is_ready(http, member))).await;
+                for (member, is_up) in members.iter().zip(&asked) {
+                    history.observe_member(&member.name, *is_up, Timestamp::now());
+                }
                 let away = members.iter().zip(asked).filter(|(_, ready)| !ready);
                 let away: Vec<_> = away.map(|(member, _)| member.name.as_str()).collect();
                 (members.len() - away.len(), format!("Not ready: {}", away.join(", ")))
@@ -207,8 +218,9 @@ impl Shown {
             Detail::ShardedDatabase(sharded) => {
                 let topology = database::topology(http, &self.topology).await.unwrap_or_default();
                 sharded.shards = shards(&self.name, &topology);
+                observe_shards(history, &sharded.shards);
                 let instances = sharded.shards.iter().flat_map(|shard| &shard.instances);
-                let ready = instances.filter(|instance| instance.role != "Stopped").count();
+                let ready = instances.filter(|instance| is_running(instance)).count();
                 let waits = topology.shards.iter().filter(|shard| shard.primary.is_none());
                 let why = waits.map(|shard| {
                     let message = shard.message.as_deref().unwrap_or("an instance is not there yet");
@@ -224,16 +236,42 @@ impl Shown {
             namespace: NAMESPACE.into(),
             name: self.name.clone(),
             ready: is_ready,
-            reason: if is_ready { "Ready" } else { "MembersNotReady" }.into(),
+            reason: if is_ready { "Ready" } else { "MembersUnready" }.into(),
             message: if is_ready { String::new() } else { why },
             members: format!("{ready}/{}", self.members),
             version: env!("CARGO_PKG_VERSION").into(),
             created_at: Some(self.created_at),
             backups: None,
             s3: self.s3.clone(),
-            summary: self.summary(data),
+            summary: Summary {
+                outages: history.outages(),
+                history: history.incidents(),
+                ..self.summary(data)
+            },
             detail,
         }
+    }
+}
+
+fn is_running(instance: &Instance) -> bool {
+    instance.role != "Stopped"
+}
+
+fn observe_shards(history: &mut History, shards: &[Shard]) {
+    let now = Timestamp::now();
+    for shard in shards {
+        for instance in &shard.instances {
+            history.observe_member(&instance.name, is_running(instance), now);
+        }
+        if let Some(primary) = &shard.primary {
+            history.observe_primary(&shard.name, primary, shard.term, now);
+        }
+    }
+
+    // Without shards, the topology has not answered.
+    if !shards.is_empty() {
+        let instances = || shards.iter().flat_map(|shard| &shard.instances);
+        history.retain_members(|name| instances().any(|instance| instance.name == name));
     }
 }
 
@@ -253,7 +291,9 @@ fn shards(name: &str, topology: &Topology) -> Vec<Shard> {
             name: format!("{name}-{}", instance.ordinal),
             role: format!("{:?}", instance.role),
             received: Some(instance.received.to_string()),
-            lag_bytes: Some(newest.0 - instance.received.0),
+            // A server that does not run has no position.
+            lag_bytes: (instance.role != Role::Stopped && instance.received.0 > 0)
+                .then(|| newest.0 - instance.received.0),
         };
         Shard {
             primary: shard.primary.map(|ordinal| format!("{name}-{ordinal}")),
@@ -268,6 +308,21 @@ fn shards(name: &str, topology: &Topology) -> Vec<Shard> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stopped_instance_has_no_lag() {
+        let instance = |role: &str, received: &str| {
+            serde_json::json!({"ordinal": 0, "address": "", "role": role, "timeline": 1, "received": received,
+                "replayed": received, "streaming": false, "heardMsAgo": 0})
+        };
+        let instances =
+            [instance("primary", "0/20"), instance("standby", "0/10"), instance("stopped", "0/0")];
+        let topology = serde_json::json!({"shards": [{"shard": 0, "term": 1, "instances": instances}]});
+
+        let shown = shards("store", &serde_json::from_value(topology).unwrap());
+        let lags: Vec<_> = shown[0].instances.iter().map(|instance| instance.lag_bytes).collect();
+        assert_eq!(lags, [Some(0), Some(16), None]);
+    }
 
     #[test]
     fn the_console_has_an_address_or_is_off() {

@@ -1,5 +1,8 @@
 //! The list of buckets, and the page of one of them.
 
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt, stream};
 use maud::{Markup, html};
 use quartet_input::text::in_url;
 use serde::Serialize;
@@ -9,6 +12,12 @@ use crate::api::{Api, Failure, detail};
 use crate::fleet::{Resource, S3Login};
 use crate::live::Search;
 use crate::page::{self, TableRow, bytes, number, table};
+
+/// The size of each bucket takes a request, with every update of a page. So only the first buckets are measured.
+const MEASURED_MAX: usize = 100;
+const MEASURED_AT_ONCE: usize = 4;
+/// After this time, the list is shown without the remaining sizes.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Listing {
@@ -40,7 +49,10 @@ impl Listing {
         search: &Search,
     ) -> Result<(), Failure> {
         self.buckets = s3::buckets(http, login).await?;
-        let Some(name) = &search.bucket else { return Ok(()) };
+        let Some(name) = &search.bucket else {
+            measure(http, login, &mut self.buckets).await;
+            return Ok(());
+        };
         let bucket = find(&self.buckets, name)?;
         let after = search.after.as_deref().unwrap_or_default();
         let prefix = format!("{}{}", search.folder.as_deref().unwrap_or_default(), search.q);
@@ -49,6 +61,15 @@ impl Listing {
         self.usage = s3::usage(http, login, bucket).await;
         Ok(())
     }
+}
+
+async fn measure(http: &reqwest::Client, login: &S3Login, buckets: &mut [Bucket]) {
+    let mut requests = Vec::new();
+    for bucket in buckets.iter_mut().take(MEASURED_MAX) {
+        requests.push(async move { bucket.usage = s3::usage(http, login, bucket).await }.boxed());
+    }
+    let answers = stream::iter(requests).buffer_unordered(MEASURED_AT_ONCE);
+    answers.take_until(tokio::time::sleep(MEASURE_TIMEOUT)).count().await;
 }
 
 pub(super) fn find<'a>(buckets: &'a [Bucket], name: &str) -> Result<&'a Bucket, Failure> {
@@ -66,6 +87,13 @@ pub(super) fn list(listing: &Listing, page: &str) -> Markup {
     let row = |bucket: &Bucket| {
         let cells = html! {
             td { a href=(link(&bucket.name)) { (bucket.name) } }
+            @if let Some(usage) = &bucket.usage {
+                td.number { (number(usage.objects)) }
+                td.number { (bytes(usage.size_bytes)) }
+            } @else {
+                td.number.quiet { "unknown" }
+                td.number.quiet { "unknown" }
+            }
             td.number { (page::age(Some(bucket.created_at)).unwrap_or_default()) }
         };
         TableRow::new(&bucket.name, cells)
@@ -75,7 +103,7 @@ pub(super) fn list(listing: &Listing, page: &str) -> Markup {
         section #buckets {
             h2 { "Buckets" }
             @if let Some(problem) = &listing.problem { p.notice.warn { (problem) } }
-            @if listing.problem.is_none() || !rows.is_empty() { (table(&["Bucket", "Age"], &rows, "There are no buckets.")) }
+            @if listing.problem.is_none() || !rows.is_empty() { (table(&["Bucket", "Objects", "Size", "Age"], &rows, "There are no buckets.")) }
         }
     }
 }
@@ -164,16 +192,17 @@ mod tests {
         <ETag>&quot;abc&quot;</ETag><Key>%3Cb%3E+%26%2B</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified>\
         <Size>7</Size></Contents><EncodingType>url</EncodingType></ListBucketResult>";
 
-    async fn shown(bucket: &str) -> String {
+    async fn shown(bucket: Option<&str>) -> String {
         let objects = async |RawQuery(query): RawQuery| {
             let wanted = "encoding-type=url&list-type=2&max-keys=100&prefix=%3Cb%3E%20";
             if query.as_deref() == Some(wanted) { Ok(OBJECTS) } else { Err(StatusCode::BAD_REQUEST) }
         };
         let refusal =
             (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code><Message>no</Message></Error>");
+        let usage = [("x-quartet-objects", "1234"), ("x-quartet-bytes", "20971520")];
         let routes = Router::new()
             .route("/", get(async || BUCKETS))
-            .route("/backups", get(objects))
+            .route("/backups", get(objects).head(async move || (usage, "")))
             .route("/closed", get(async move || refusal));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -184,7 +213,7 @@ mod tests {
             access_key_id: "id".into(),
             secret_access_key: "secret".into(),
         };
-        let search = Search { q: "<b> ".into(), bucket: Some(bucket.into()), ..Search::default() };
+        let search = Search { q: "<b> ".into(), bucket: bucket.map(str::to_owned), ..Search::default() };
         let http = quartet_client::http().build().unwrap();
         let listing = load(&http, Some(&login), &search).await.unwrap();
         server.abort();
@@ -193,7 +222,7 @@ mod tests {
 
     #[tokio::test]
     async fn keys_stay_text_in_cells_and_links() {
-        let page = shown("backups").await;
+        let page = shown(Some("backups")).await;
         assert!(page.contains(">&lt;b&gt; &amp;+</a>") && page.contains("<code>abc</code>"), "{page}");
         assert!(
             page.contains("/page?bucket=backups&amp;folder=&amp;q=%3Cb%3E%20&amp;after=%3Cb%3E%20%26%2B"),
@@ -202,11 +231,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_list_has_sizes_and_an_unknown_size_is_not_zero() {
+        let page = shown(None).await;
+        let (backups, closed) = page.split_once(">closed</a>").unwrap();
+        assert!(backups.contains(">1,234<") && backups.contains(">20 MiB<"), "{page}");
+        assert!(closed.contains(">unknown<") && !closed.contains("0 B"), "{page}");
+    }
+
+    #[tokio::test]
     async fn a_bucket_that_cannot_be_listed_is_reported_beside_the_others() {
         for (bucket, why) in
             [("closed", "S3 answered 403 AccessDenied: no"), ("../<x>", "Bucket ../&lt;x&gt; not found.")]
         {
-            let page = shown(bucket).await;
+            let page = shown(Some(bucket)).await;
             assert!(
                 page.contains(why) && page.contains(">backups</a>") && !page.contains("All buckets"),
                 "{page}"

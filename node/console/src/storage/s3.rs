@@ -26,6 +26,9 @@ pub(super) struct Bucket {
     pub(super) name: String,
     #[serde(alias = "CreationDate")]
     pub(super) created_at: Timestamp,
+    /// Not in the answer of S3: it takes a request of its own.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub(super) usage: Option<Usage>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
