@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 const EXPIRES_AFTER: Duration = Duration::from_secs(1);
 /// A limit, because any client that reaches the port can claim to be a proxy.
 const PROXIES_MAX: usize = 64;
+/// A header of each health check: the proxy's open connections and its limit, as `OPEN/LIMIT`.
+pub(crate) const CONNECTIONS_HEADER: &str = "quartet-connections";
 
 #[derive(Clone, Debug, Default)]
 pub struct Proxies(Arc<Mutex<Known>>);
@@ -19,6 +21,8 @@ struct Known {
     checks: BTreeMap<String, (Instant, bool)>,
     /// Proxies that are shutting down: the time of the last notice, and whether new clients may still connect to them.
     leaving: BTreeMap<IpAddr, (Instant, bool)>,
+    /// When a proxy last reported that it has reached its limit of connections, and that limit.
+    full: Option<(Instant, u32)>,
 }
 
 impl Proxies {
@@ -28,6 +32,21 @@ impl Proxies {
         if checks.len() < PROXIES_MAX {
             checks.insert(proxy, (now, allowed));
         }
+    }
+
+    /// Takes the value of [`CONNECTIONS_HEADER`].
+    pub(crate) fn record_connections(&self, now: Instant, header: &str) {
+        let Some((open, limit)) = header.split_once('/') else { return };
+        if let (Ok(open), Ok(limit)) = (open.parse::<u32>(), limit.parse::<u32>())
+            && open >= limit
+        {
+            self.lock().full = Some((now, limit));
+        }
+    }
+
+    /// The limit of a proxy that accepts no further connections.
+    pub(crate) fn reached_limit(&self, now: Instant) -> Option<u32> {
+        self.lock().full.filter(|(at, _)| is_current(now, *at)).map(|(_, limit)| limit)
     }
 
     /// No proxy sends new clients to this member.

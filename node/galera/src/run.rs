@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use crate::backup::Databases;
 use crate::backup::archive::{Archiver, logs};
 use crate::compare::{self, Comparison};
+use crate::health::Health;
 use crate::import::{self, Importer};
 use crate::inputs;
 use crate::manager::{Command, Manager, Parts};
@@ -88,8 +89,9 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let searching =
         tokio::spawn(peers.clone().search(options.address, Arc::clone(&volume), published.clone()));
     let client = PeerClient::new(&options, peers.clone()).map_err(RunError::Client)?;
-    let manager = manager.with_repairs(consistency.clone(), client.clone());
     let sql = Sql::new(&options.run_dir.join(SOCKET));
+    let (health, checking) = Health::start(sql.clone(), proxies.clone(), volume.manager_folder());
+    let manager = manager.with_repairs(consistency.clone(), client.clone()).with_health(health.clone());
     let members = Unreplicated {
         options: Arc::clone(&options),
         sql,
@@ -130,21 +132,19 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         // If the queue is full, the next call is soon enough.
         announce: Box::new(move || drop(to_manager.try_send(Command::BackupRuns))),
     });
-    let backups = backups.merge(importer.router());
+    let backups = backups.merge(importer.router()).merge(health.findings.routes());
     let importing = tokio::spawn(importer.run());
     let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups)
         .layer(Extension(sequences));
-    let service =
-        service::router(published, proxies, security.clone()).layer(Extension(samples)).merge(for_members);
+    let service = service::router(published, proxies, security.clone());
+    let service = service.layer(Extension(samples)).layer(Extension(health.findings)).merge(for_members);
     let serving =
         [operators.serve_with(admin, move || revision.borrow().clone()), Server::start(http, service)];
     let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
-    for task in [reaping, certificates, comparing, repairing, measuring, importing, searching]
-        .into_iter()
-        .chain(archiving)
-    {
+    let tasks = [reaping, certificates, comparing, repairing, measuring, importing, searching, checking];
+    for task in tasks.into_iter().chain(archiving) {
         task.abort();
     }
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;

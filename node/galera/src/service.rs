@@ -1,5 +1,5 @@
 //! HTTP endpoints on port 8200 for probes, proxies, other members and metrics. They have no authentication, so
-//! responses contain no secrets, and a request affects only its sender.
+//! responses contain no secrets, and a request changes the routing only for its sender.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use quartet_client::galera::{MemberReport, PeerReport};
+use quartet_findings::Findings;
 use quartet_security::Security;
 use quartet_serve::{Refusal, metrics, routes};
 use serde::Deserialize;
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 use crate::member::{Published, Route};
 use crate::metrics::registry;
 use crate::peers::HOLD;
-use crate::proxies::Proxies;
+use crate::proxies::{CONNECTIONS_HEADER, Proxies};
 use crate::statistics::Samples;
 
 type Latest = watch::Receiver<Arc<Published>>;
@@ -106,7 +107,7 @@ struct Expected {
 }
 
 /// HAProxy's health check. 200: the member accepts clients. 404: no new ones. 503: none.
-async fn proxy(State(known): State<Known>, Query(expected): Query<Expected>) -> Response {
+async fn proxy(State(known): State<Known>, Query(expected): Query<Expected>, headers: HeaderMap) -> Response {
     let published = now(&known.published);
     let other = |expected: Option<String>, own: &str| expected.is_some_and(|expected| expected != own);
     if other(expected.cluster, &published.peer.cluster_name) || other(expected.member, &published.member_name)
@@ -116,6 +117,9 @@ async fn proxy(State(known): State<Known>, Query(expected): Query<Expected>) -> 
     let route = fresh(&published, if expected.writer { published.writer } else { published.route });
     if let Some(proxy) = expected.proxy.filter(|_| !expected.writer) {
         known.proxies.record_check(Instant::now(), proxy, route == Route::Serve);
+    }
+    if let Some(connections) = headers.get(CONNECTIONS_HEADER).and_then(|value| value.to_str().ok()) {
+        known.proxies.record_connections(Instant::now(), connections);
     }
     match route {
         Route::Serve => "serve\n".into_response(),
@@ -180,10 +184,14 @@ async fn status(State(published): Shared) -> Json<MemberReport> {
 async fn metrics_text(
     State(known): State<Known>,
     samples: Option<Extension<watch::Receiver<Samples>>>,
+    findings: Option<Extension<Findings>>,
 ) -> Result<Response, Refusal> {
     let mut registry = registry(&now(&known.published));
     if let Some(Extension(samples)) = samples {
         samples.borrow().register(&mut registry);
+    }
+    if let Some(Extension(findings)) = findings {
+        findings.register(&mut registry);
     }
     metrics::register_tls(&mut registry, &known.security);
     metrics::answer(&[&registry])

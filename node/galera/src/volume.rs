@@ -110,6 +110,11 @@ impl Volume {
         &self.data
     }
 
+    /// The folder of the manager's own files.
+    pub(crate) fn manager_folder(&self) -> &Path {
+        &self.manager
+    }
+
     pub(crate) fn table_names(&self) -> Result<TableNames, VolumeError> {
         TableNames::recorded(&self.data)
             .map_err(|source| VolumeError::Read { path: self.data.clone(), source })

@@ -242,7 +242,7 @@ impl Shop {
         assert_eq!(ended.expect("the backup does not end").error, None);
     }
 
-    /// The cluster has all bulk rows, at least so many updates, and each one completely.
+    /// The cluster has all bulk rows, at least so many updates, and each one completely. No member has reported a fault.
     async fn assert_kept(&self, cluster: &Cluster, updates: u64) {
         cluster.settle().await;
         let mut client = cluster.connect(0, "app", SPEC.password).await.unwrap();
@@ -252,6 +252,9 @@ impl Shop {
             "SELECT COUNT(*) FROM hot WHERE content = REPEAT(MD5(n), 190) AND n >= {updates} GROUP BY n"
         );
         assert_eq!(client.query::<u32, _>(whole).await.unwrap(), [10]);
+
+        self.cluster.assert_no_finding(0);
+        cluster.assert_no_finding(0);
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use quartet_client::admin::{self, AdminClient, MemberClient};
+use quartet_client::findings::{Finding, FindingKind};
 use quartet_client::galera::{
     Bootstrap, CHECK_PORT, MemberReport, MemberState, Privileges, Settings, UserPrivileges, passwords,
 };
@@ -309,6 +310,21 @@ impl Cluster {
             let copies: Vec<_> = log.lines().filter(|line| line.contains(REPLACED_BY_COPY)).collect();
             assert!(copies.len() <= *allowed, "member {member} may need {allowed} full copies: {copies:#?}");
         }
+    }
+
+    pub(super) async fn findings(&self, member: usize) -> Vec<Finding> {
+        self.admin(member).findings().await.unwrap().findings
+    }
+
+    /// The kinds of all findings that the member has ever raised.
+    pub(super) fn logged_findings(&self, member: usize) -> Vec<FindingKind> {
+        let log = self.log(member);
+        let is_logged = |kind: &FindingKind| log.contains(&format!("reason=\"{}\"", kind.as_str()));
+        FindingKind::ALL.iter().copied().filter(is_logged).collect()
+    }
+
+    pub(super) fn assert_no_finding(&self, member: usize) {
+        assert_eq!(self.logged_findings(member), [], "member {member}");
     }
 
     /// Connects with all privileges.

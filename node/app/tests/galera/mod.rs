@@ -8,6 +8,7 @@ mod busy;
 mod compared;
 mod corpus;
 mod dashboard;
+mod findings;
 mod gcache;
 mod import;
 #[cfg(feature = "long")]

@@ -64,7 +64,10 @@ impl Manager {
             running.cleanup = StartCleanup::RemovingMarkers;
             let volume = Arc::clone(&self.volume);
             let history = running.last_position().map(|position| position.cluster);
-            self.spawn_blocking_step(move || Event::MarkersRemoved(step::remove_markers(&volume, history)));
+            let findings = self.health.findings.clone();
+            self.spawn_blocking_step(move || {
+                Event::MarkersRemoved(step::remove_markers(&volume, history, &findings))
+            });
         } else if running.may_upgrade()
             && let Ok(version) = self.installed.version
         {

@@ -9,6 +9,7 @@ mod evictions;
 mod fixture;
 mod flow_control;
 mod grant;
+mod health;
 mod journal;
 mod last_component;
 mod maintain;
@@ -36,6 +37,7 @@ use std::time::{Duration, Instant};
 
 use quartet_client::galera::{Bootstrap, Consistency, Drain, Position, SchemaReport};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use uuid::Uuid;
 
@@ -46,6 +48,7 @@ use crate::decide::Waiting;
 use crate::decide::grant::Permission;
 use crate::decide::view::Phase;
 use crate::examine::{ExamineError, Found};
+use crate::health::Health;
 use crate::inputs::Inputs;
 use crate::member::Findings;
 use crate::options::Options;
@@ -131,6 +134,9 @@ pub struct Manager {
     peers: Peers,
     proxies: Proxies,
     findings: watch::Receiver<Findings>,
+    health: Health,
+    /// The task that stores what the server has logged about damaged data.
+    recording_faults: Option<JoinHandle<()>>,
     identity: Identity,
     run: Uuid,
     /// The operation that gave this run a permission to bootstrap.
@@ -209,6 +215,8 @@ impl Manager {
             peers,
             proxies,
             findings: parts.findings,
+            health: Health::default(),
+            recording_faults: None,
             identity,
             run: Uuid::new_v4(),
             granted: None,
@@ -339,6 +347,7 @@ impl Manager {
 
     fn publish(&mut self) {
         let published = Arc::new(self.to_publish(Instant::now()));
+        self.inform_health(published.at, published.status.as_ref());
         self.writer.is_candidate = published.takes_writers;
         let before = self.published.send_replace(Arc::clone(&published)).route;
         if published.route != before {

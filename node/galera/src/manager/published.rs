@@ -19,7 +19,8 @@ use crate::options::Options;
 use crate::server::status::Status;
 use crate::volume::Identity;
 
-const OWN_CONNECTIONS: u32 = 2;
+/// For the status, for pings, and for the checks of health.
+const OWN_CONNECTIONS: u32 = 3;
 
 impl Published {
     /// The state at the start of the manager.

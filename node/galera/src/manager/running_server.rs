@@ -236,6 +236,10 @@ impl RunningServer {
             && self.status(|status| status.is_primary() && status.is_ready()) == Some(true)
     }
 
+    pub(super) fn backup_runs(&self, now: Instant) -> bool {
+        self.backup_seen.is_some_and(|seen| now <= seen + BACKUP_SEEN_EVERY)
+    }
+
     /// The server is not Synced only because of a client's `FLUSH TABLES WITH READ LOCK`, or is catching up after it.
     pub(super) fn is_paused_by_client(&self) -> bool {
         let is_backup = |(since, backup): (Instant, Instant)| since <= backup + BACKUP_SEEN_EVERY;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quartet_client::galera::{Position, ROTATED_PORTS};
+use quartet_findings::Findings;
 use quartet_security::Mode;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -325,7 +326,11 @@ fn arguments(start: &Start) -> Vec<String> {
 }
 
 /// Removes the markers after the server has its data, and records the data's history.
-pub(super) fn remove_markers(volume: &Volume, history: Option<Uuid>) -> Result<Identity, VolumeError> {
+pub(super) fn remove_markers(
+    volume: &Volume,
+    history: Option<Uuid>,
+    findings: &Findings,
+) -> Result<Identity, VolumeError> {
     if let Some(history) = history {
         volume.note_history(history)?;
     }
@@ -333,6 +338,7 @@ pub(super) fn remove_markers(volume: &Volume, history: Option<Uuid>) -> Result<I
     if !is_kept {
         volume.note_copy()?;
         gap::forget(volume)?;
+        findings.data_replaced();
     }
     logs::after_start(volume.data(), !is_kept).map_err(unwritten(volume))?;
     volume.end_joining()?;
@@ -445,7 +451,7 @@ mod tests {
         prepare(&volume, &Start::Bootstrap(position()), Sst::Mariabackup).unwrap();
         assert_eq!(read(SAVED).unwrap(), saved::write(position().cluster, true));
         assert_eq!(volume.joining().unwrap(), None);
-        remove_markers(&volume, None).unwrap();
+        remove_markers(&volume, None, &Findings::default()).unwrap();
         assert!(!volume.is_founding());
     }
 
@@ -461,8 +467,8 @@ mod tests {
         assert_eq!(known(), Some(ours));
         prepare(&volume, &join(None), Sst::Mariabackup).unwrap();
         assert_eq!(known(), None, "the data will be replaced");
-        remove_markers(&volume, Some(other)).unwrap();
-        remove_markers(&volume, None).unwrap();
+        remove_markers(&volume, Some(other), &Findings::default()).unwrap();
+        remove_markers(&volume, None, &Findings::default()).unwrap();
         assert_eq!(known(), Some(other));
         save_history(
             &volume,

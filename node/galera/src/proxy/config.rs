@@ -7,6 +7,7 @@ use std::path::Path;
 use quartet_client::galera::{Balance, CHECK_PORT, Settings};
 
 use super::{POOL_PORT, STATS_PORT, WRITER_PORT};
+use crate::proxies::CONNECTIONS_HEADER;
 
 pub(super) const POOL: &str = "members";
 pub(super) const WRITER: &str = "writer";
@@ -164,7 +165,8 @@ defaults
         )
     }
 
-    /// A check names the member that it is meant for, because its address may belong to another pod by now.
+    /// A check names the member that it is meant for, because its address may belong to another pod by now. It also
+    /// has the number of connections, so that the member can report a proxy at its limit: the operator asks no proxy.
     ///
     /// A member that is marked down loses all its connections, and `inter` also limits the time to connect. If this
     /// host stalls for 200 ms or lacks CPU, the checks of all members fail at once. So a member is marked down only
@@ -174,12 +176,13 @@ defaults
     fn checks(&self, more: &str) -> String {
         format!(
             "    option httpchk
-    http-check send meth GET uri-lf \"/proxy?cluster={cluster}&member=%[srv_name]&proxy=%[hostname]{more}\" ver HTTP/1.1 hdr Host quartet
+    http-check send meth GET uri-lf \"/proxy?cluster={cluster}&member=%[srv_name]&proxy=%[hostname]{more}\" ver HTTP/1.1 hdr Host quartet hdr {CONNECTIONS_HEADER} %ac/{limit}
     http-check disable-on-404
     default-server check port {CHECK_PORT} inter 200ms fastinter 20ms downinter 200ms fall 20 rise 1
     default-server on-marked-down shutdown-sessions
 ",
             cluster = self.settings.cluster_name,
+            limit = self.connections_max,
         )
     }
 

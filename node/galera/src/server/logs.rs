@@ -1,16 +1,18 @@
 //! What the server's log shows. The last lines are kept to explain an exit. Some of Galera's messages are evaluated,
 //! because they show a change earlier than the server's status does.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
+use super::faults::DataFault;
 use super::lost_vote::LostVote;
 use super::votes::Votes;
 
 pub(super) const LINES_MAX: usize = 200;
+const DATA_FAULTS_MAX: usize = 8;
 
 // The messages that are evaluated:
 
@@ -86,6 +88,8 @@ pub(super) struct Log {
     catch_up: CatchUp,
     /// Its node UUID in the group.
     pub(super) node: Option<Uuid>,
+    /// Those that the manager has not taken yet.
+    data_faults: BTreeSet<DataFault>,
 }
 
 /// Progress of a joiner towards the state of the group, according to Galera's messages.
@@ -184,12 +188,19 @@ impl Tail {
         if let Some(text) = galera_message(&line).filter(|_| starts_message) {
             log.read_message(text);
         }
+        if starts_message && log.data_faults.len() < DATA_FAULTS_MAX {
+            log.data_faults.extend(DataFault::parse(&line));
+        }
         log.votes.read_result(&line);
         log.lost_vote.read_result(&line);
         if log.lines.len() == LINES_MAX {
             log.lines.pop_front();
         }
         log.lines.push_back(line);
+    }
+
+    pub(super) fn take_data_faults(&self) -> BTreeSet<DataFault> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).data_faults)
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Log) -> T) -> T {

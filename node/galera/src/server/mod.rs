@@ -3,10 +3,12 @@
 mod component;
 pub mod config;
 mod details;
+pub(crate) mod faults;
 mod first_group;
 pub(crate) mod id;
 pub(crate) mod install;
 pub mod installed;
+pub(crate) mod kept;
 mod logs;
 mod lost_vote;
 pub mod notified;

@@ -1,5 +1,6 @@
 //! One process of the server, from start to exit.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -12,6 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use super::faults::DataFault;
 use super::logs::{CatchUp, Log, Tail};
 use super::output::{Output, pipe};
 use super::recovered;
@@ -123,6 +125,11 @@ impl Server {
     /// A Primary component has accepted it. Its log shows this before it answers queries.
     pub(crate) fn is_accepted(&self) -> bool {
         self.tail.read(|log| log.is_accepted)
+    }
+
+    /// What it has logged about its data since the last call.
+    pub(crate) fn take_data_faults(&self) -> BTreeSet<DataFault> {
+        self.tail.take_data_faults()
     }
 
     pub(crate) fn votes(&self) -> Votes {

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::component;
 use super::config::SST_USER;
 use super::first_group::FirstGroup;
+use super::kept::KeptConnection;
 use super::status::{QUERY, Status};
 
 #[derive(Debug, thiserror::Error)]
@@ -310,22 +311,18 @@ fn kill_if_idle(id: u64, last: u64) -> String {
 /// Reads the status of one server over a persistent connection.
 #[derive(Debug)]
 pub struct Probe {
-    sql: Sql,
-    connection: Option<Conn>,
+    connection: KeptConnection,
     first_group: Option<FirstGroup>,
 }
 
 impl Probe {
     pub fn new(sql: Sql) -> Self {
-        Self { sql, connection: None, first_group: None }
+        Self { connection: KeptConnection::new(sql), first_group: None }
     }
 
     /// Returns the server's status and version.
     pub async fn ask(&mut self) -> Result<(Status, String), SqlError> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.sql.connect().await?,
-        };
+        let mut connection = self.connection.take().await?;
         let asked = Instant::now();
         let rows: Vec<(String, String)> = within(LATE, connection.query(QUERY)).await?;
         let mut status = Status::new(rows);
@@ -352,7 +349,7 @@ impl Probe {
         }
 
         // After an error the connection is dropped, and the next call opens a new one.
-        self.connection = Some(connection);
+        self.connection.put_back(connection);
         Ok((status, version))
     }
 }
@@ -361,24 +358,20 @@ impl Probe {
 /// locks, and is answered quickly even by a busy server.
 #[derive(Debug)]
 pub struct Pulse {
-    sql: Sql,
-    connection: Option<Conn>,
+    connection: KeptConnection,
 }
 
 impl Pulse {
     pub fn new(sql: Sql) -> Self {
-        Self { sql, connection: None }
+        Self { connection: KeptConnection::new(sql) }
     }
 
     /// Pings the server, and waits for up to [`LATE`] on the same connection: a new one would show no more, and
     /// may fail because clients use all connections.
     pub async fn ping(&mut self) -> Result<(), SqlError> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.sql.connect().await?,
-        };
+        let mut connection = self.connection.take().await?;
         within(LATE, connection.ping()).await?;
-        self.connection = Some(connection);
+        self.connection.put_back(connection);
         Ok(())
     }
 }
