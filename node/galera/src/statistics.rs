@@ -40,7 +40,7 @@ const DATABASES: &str = "SELECT t.TABLE_SCHEMA, IFNULL(SUM(DATA_LENGTH + INDEX_L
 const DATABASES_MAX: usize = 100;
 
 /// The name in [`VALUES`], the metric without `mariadb_`, and its help.
-const GAUGES: [(&str, &str, &str); 9] = [
+const GAUGES: [(&str, &str, &str); 11] = [
     ("threads_connected", "connections", "Open connections"),
     ("max_connections", "connections_max", "The limit of connections"),
     ("threads_running", "connections_active", "Connections that run a statement"),
@@ -49,6 +49,8 @@ const GAUGES: [(&str, &str, &str); 9] = [
     ("longest_wait", "longest_lock_wait_seconds", "The longest current wait for a row or a table"),
     ("oldest", "oldest_transaction_seconds", "Age of the oldest open transaction"),
     ("innodb_history_list_length", "history_length", "Transactions whose old rows are not purged yet"),
+    ("innodb_checkpoint_age", "checkpoint_age_bytes", "Redo log written since the last checkpoint"),
+    ("innodb_checkpoint_max_age", "checkpoint_age_max_bytes", "Writes wait when the checkpoint is this old"),
     ("slaves_connected", "consumers", "Replicas and other consumers of the binary log"),
 ];
 const COUNTERS: [(&str, &str, &str); 9] = [
