@@ -109,14 +109,22 @@ impl<Call> Plan<Call> {
 
     /// A plan that only waits is repeated less often the longer the resource has not been Ready, but at least every
     /// `longest`. Watches report most of the changes that it waits for.
+    ///
+    /// A finding may have ended Ready long before its cure began. So the time starts again with each new operation.
     #[must_use]
     pub fn backing_off(self, conditions: &[Condition], now: Timestamp, longest: Duration) -> Self {
         if self.has_steps() {
             return self;
         }
-        let ready = conditions::find(conditions, Type::Ready).filter(|ready| ready.status == "False");
-        let waited =
-            ready.map_or(0, |ready| now.as_second().saturating_sub(ready.last_transition_time.0.as_second()));
+
+        let seconds_since = |condition: &Condition| {
+            now.as_second().saturating_sub(condition.last_transition_time.0.as_second())
+        };
+        let unready = conditions::find(conditions, Type::Ready)
+            .filter(|ready| ready.status == "False" && !conditions::holds_apart_from_findings(ready));
+        let progressing = conditions::find(conditions, Type::Progressing);
+        let waited = unready.map_or(0, seconds_since).min(progressing.map_or(i64::MAX, seconds_since));
+
         let longer = Duration::from_secs(u64::try_from(waited / 20).unwrap_or(0)).min(longest);
         Self { recheck_after: self.recheck_after.max(Some(longer)), ..self }
     }

@@ -10,7 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use quartet_client::{import, moves};
+use quartet_client::{findings::FindingKind, import, moves};
 use quartet_crds::conditions::{Reason, Type};
 use serde_json::Value;
 
@@ -85,9 +85,15 @@ pub(crate) fn publish<K: Kind>(
 
     let steps = (field(Type::Ready, "status") != Some("True")).then(|| {
         let copies = has_reason(Type::Ready, Reason::Moving) || has_reason(Type::Ready, Reason::Importing);
-        let only_copies = copies && !has_reason(Type::Degraded, Reason::MembersUnready);
-        let mut steps = Steps { all: BTreeMap::new(), only_copies };
-        for members in members_of::<K>(obj, seen) {
+        let sets = members_of::<K>(obj, seen);
+        // A finding replaces the reason `MembersUnready`.
+        let has_finding =
+            FindingKind::ALL.iter().any(|kind| field(Type::Degraded, "reason") == Some(kind.as_str()));
+        let is_member_down = has_reason(Type::Degraded, Reason::MembersUnready)
+            || (has_finding && !sets.iter().flat_map(|members| members.pods.values()).all(is_ready));
+
+        let mut steps = Steps { all: BTreeMap::new(), only_copies: copies && !is_member_down };
+        for members in sets {
             steps.add_pods(members);
         }
         // A backup must not hide a member that is down.

@@ -26,7 +26,7 @@ pub use validate::Valid;
 use crate::{
     children::Parent,
     failure::Failure,
-    health::{Answer, PodHealth, Standing},
+    health::{Answer, PodHealth, Redundancy, Standing},
     kube::Context,
     members::{
         Members,
@@ -141,7 +141,10 @@ impl Kind for GaleraClusters {
     }
 
     fn health<'a>(_: &'a GaleraCluster, seen: &'a LiveCluster) -> Vec<PodHealth<'a>> {
-        let mut all = PodHealth::of_members(&seen.members, "spec", |ordinal| {
+        let has_own_rows = !seen.differing_tables.is_empty()
+            || seen.reports().any(|report| !report.tables_not_replicated.is_empty());
+        let redundancy = |_| Redundancy::Rows { has_own_rows };
+        let mut all = PodHealth::of_members(&seen.members, "spec", redundancy, |ordinal| {
             let report = seen.report(ordinal)?;
             let standing = match report.state {
                 MemberState::Synced if report.writes => Standing::Primary,

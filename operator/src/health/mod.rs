@@ -1,9 +1,11 @@
-//! What people are told, in the same way for all kinds: causes, events, last failures and the progress of long work.
+//! What people are told, in the same way for all kinds: causes, findings, events, last failures and the progress of long work.
 //!
-//! It is added to the status that a kind has made. Plans never read it. Only [`read_journals`] does IO.
+//! It is added to the status that a kind has made. Plans never read it. Only [`ask_members`] does IO.
 
 mod causes;
 mod failures;
+mod findings;
+mod members;
 mod outages;
 mod pod;
 mod primaries;
@@ -11,9 +13,6 @@ mod primaries;
 mod tests;
 mod work;
 
-use std::time::Duration;
-
-use futures::future;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_crds::{
@@ -23,13 +22,10 @@ use quartet_crds::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(crate) use findings::{LastFindings, Redundancy, Vote};
+pub(crate) use members::{DAMAGE_REPAIRED, Findings, ask_members};
 pub use pod::PodHealth;
 pub(crate) use pod::{Answer, Standing};
-
-use crate::{controller::slots, kube::Context, members::observe::member_client};
-
-/// The status waits for the journals, and is useful without them.
-const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An event. Its note has a time, because equal notes are published only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,22 +33,6 @@ pub(crate) struct News {
     pub(crate) is_warning: bool,
     pub(crate) reason: &'static str,
     pub(crate) note: String,
-}
-
-/// Asks the members that have just answered.
-pub(crate) async fn read_journals(ctx: &Context, pods: &mut [PodHealth<'_>]) {
-    let mut reads = Vec::new();
-    for pod in pods {
-        let Some((members, ordinal)) = pod.journal_source else { continue };
-        let Ok(member) = member_client(ctx, members, ordinal) else { continue };
-        let journal = &mut pod.journal;
-        reads.push(async move {
-            if let Ok(Ok(answer)) = tokio::time::timeout(JOURNAL_TIMEOUT, member.journal()).await {
-                *journal = answer;
-            }
-        });
-    }
-    slots::wait_for_members(future::join_all(reads)).await;
 }
 
 /// Completes `next`, the status that follows `before`. Returns the events to publish once it is written.
@@ -75,6 +55,7 @@ pub(crate) fn report(
 
     causes::add_to_ready(pods, next);
     causes::point_to_backups(next);
+    findings::report(pods, before, next, review.now);
     if !is_hibernated {
         review.follow_members();
         review.follow_service(next);

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use kube::ResourceExt;
-use quartet_client::journal::JournalReport;
+use quartet_client::{findings::FindingsReport, journal::JournalReport};
 
+use super::Redundancy;
 use crate::{
     members::{Members, pods},
     names,
@@ -20,9 +21,14 @@ pub struct PodHealth<'a> {
     pub(super) spec: &'static str,
     /// None if the member is silent.
     pub(super) answer: Option<Answer<'a>>,
-    /// Where to ask for the journal.
-    pub(crate) journal_source: Option<(&'a Members, u16)>,
+    /// Its StatefulSet and its ordinal. None for a pod without a member.
+    pub(crate) member: Option<(&'a Members, u16)>,
+    /// Whether to ask for the journal.
+    pub(crate) has_journal: bool,
     pub(crate) journal: JournalReport,
+    /// None if they are not known.
+    pub(crate) findings: Option<FindingsReport>,
+    pub(crate) redundancy: Redundancy,
     /// Since when the operator has been replacing the member's lost data.
     pub(crate) replaced_since: Option<Timestamp>,
 }
@@ -54,6 +60,7 @@ impl<'a> PodHealth<'a> {
     pub(crate) fn of_members(
         members: &'a Members,
         spec: &'static str,
+        redundancy: impl Fn(u16) -> Redundancy,
         answer: impl Fn(u16) -> Option<Answer<'a>>,
     ) -> Vec<Self> {
         let wanted = 0..members.live_replicas().unwrap_or(0);
@@ -65,8 +72,11 @@ impl<'a> PodHealth<'a> {
                 pod: members.pods.get(&ordinal),
                 spec,
                 answer,
-                journal_source: answer.is_some().then_some((members, ordinal)),
+                member: Some((members, ordinal)),
+                has_journal: answer.is_some(),
                 journal: JournalReport::default(),
+                findings: None,
+                redundancy: redundancy(ordinal),
                 replaced_since: None,
             }
         };
@@ -80,8 +90,11 @@ impl<'a> PodHealth<'a> {
             pod: Some(pod),
             spec,
             answer: Some(Answer::NOT_ASKED),
-            journal_source: None,
+            member: None,
+            has_journal: false,
             journal: JournalReport::default(),
+            findings: None,
+            redundancy: Redundancy::None,
             replaced_since: None,
         }
     }

@@ -1,4 +1,5 @@
-//! Keeps the HTTP client of each resource with TLS, and with it the connections to its members.
+//! Keeps the HTTP client of each resource with TLS, and with it the connections to its members. Also keeps the members'
+//! last findings, for the times when they cannot be read.
 
 use std::{
     num::NonZeroUsize,
@@ -11,12 +12,12 @@ use lru::LruCache;
 use quartet_client::admin::AdminClient;
 
 use super::observe::TIMEOUT;
-use crate::security::Files;
+use crate::{health::LastFindings, security::Files};
 
 const RESOURCES_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 /// The connections to members, by the UID of their Secret.
-pub struct Connections(Mutex<LruCache<String, Kept>>);
+pub struct Connections(Mutex<LruCache<String, Kept>>, LastFindings);
 
 struct Kept {
     secret_version: Option<String>,
@@ -25,11 +26,15 @@ struct Kept {
 
 impl Default for Connections {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::new(RESOURCES_MAX)))
+        Self(Mutex::new(LruCache::new(RESOURCES_MAX)), LastFindings::default())
     }
 }
 
 impl Connections {
+    pub(crate) fn last_findings(&self) -> &LastFindings {
+        &self.1
+    }
+
     /// A client that shows the members' own certificate. None if they need no TLS.
     pub(super) fn client(&self, secret: &Secret) -> Result<Option<AdminClient>, &'static str> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

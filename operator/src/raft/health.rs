@@ -5,7 +5,7 @@ use quartet_crds::raft::{Operation, OperationKind};
 
 use super::Observed;
 use crate::{
-    health::{Answer, PodHealth, Standing},
+    health::{Answer, PodHealth, Redundancy, Standing, Vote},
     names,
 };
 
@@ -16,8 +16,10 @@ impl Observed {
         spec: &'static str,
         members: u16,
         operation: Option<&Operation>,
+        redundancy: impl Fn(Vote) -> Redundancy,
     ) -> Vec<PodHealth<'_>> {
-        let mut all = PodHealth::of_members(&self.members, spec, |ordinal| {
+        let redundancy = |ordinal| redundancy(self.vote(ordinal, operation));
+        let mut all = PodHealth::of_members(&self.members, spec, redundancy, |ordinal| {
             if ordinal >= members {
                 return Some(Answer::NOT_ASKED);
             }
@@ -38,6 +40,21 @@ impl Observed {
             }
         }
         all
+    }
+
+    /// Without an open operation, all groups have the voters of the first one.
+    fn vote(&self, ordinal: u16, operation: Option<&Operation>) -> Vote {
+        let groups = self.reports.values().filter_map(|report| report.groups.first());
+        let leader = groups.filter(|group| group.role == GroupRole::Leader).max_by_key(|group| group.term);
+        let Some(configuration) = leader.map(|leader| &leader.configuration) else {
+            return Vote { is_voter: false, voters: 0, is_stable: false };
+        };
+
+        Vote {
+            is_voter: configuration.voters.iter().any(|voter| voter.ordinal == ordinal),
+            voters: configuration.voters.len(),
+            is_stable: operation.is_none() && configuration.outgoing.is_empty(),
+        }
     }
 
     fn standing(&self, report: &MemberReport) -> Standing {

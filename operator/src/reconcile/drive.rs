@@ -22,7 +22,7 @@ use crate::{
     backup::{self, Decision},
     children::Parent,
     failure::{Class, Failure},
-    health::{self, News},
+    health::{self, Findings, News},
     kube::{
         Context,
         accepted::{self, Accepted},
@@ -300,9 +300,15 @@ async fn add_health<K: Kind>(
     before: &Value,
     next: &mut Value,
 ) -> Vec<News> {
+    let spec = common::<K>(&situation.obj);
+    let annotations = situation.live.metadata.annotations.as_ref();
+    let repaired = annotations.and_then(|all| all.get(health::DAMAGE_REPAIRED)).map(String::as_str);
+    let findings =
+        if spec.paused || spec.hibernated { Findings::Ignore } else { Findings::Read { repaired } };
+
     let mut pods = K::health(&situation.obj, &situation.seen);
-    health::read_journals(ctx, &mut pods).await;
-    health::report(&pods, common::<K>(&situation.obj).hibernated, before, next, situation.inputs.now)
+    health::ask_members(ctx, &mut pods, findings).await;
+    health::report(&pods, spec.hibernated, before, next, situation.inputs.now)
 }
 
 /// Only after the status is written. Otherwise the next reconciliation would find the same change.

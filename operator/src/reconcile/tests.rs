@@ -9,6 +9,7 @@ mod common_fields;
 mod convergence;
 mod copies;
 mod expansion;
+mod findings;
 mod foreign_objects;
 mod health;
 mod histories;

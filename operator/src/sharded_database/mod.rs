@@ -34,7 +34,7 @@ pub use validate::Valid;
 use crate::{
     children::{Parent, Set},
     failure::Failure,
-    health::{Answer, PodHealth, Standing},
+    health::{Answer, PodHealth, Redundancy, Standing},
     kube::Context,
     members::{Members, expansion::DataVolumes, pods::is_ready},
     names,
@@ -167,15 +167,16 @@ impl Kind for ShardedDatabases {
 
     fn health<'a>(obj: &'a ShardedDatabase, seen: &'a Observed) -> Vec<PodHealth<'a>> {
         let operation = obj.status.as_ref().and_then(|status| status.operation.as_ref());
-        let mut all = seen.routers.health("spec.router", routers::VOTERS, operation);
+        let mut all = seen.routers.health("spec.router", routers::VOTERS, operation, Redundancy::Topology);
         for router in &mut all {
-            router.journal_source = None;
+            router.has_journal = false;
         }
 
         let follows = standby::status(obj)
             .is_some_and(|status| status.is_following() && status.replayed_until.is_some());
-        for shard in seen.running() {
-            all.extend(PodHealth::of_members(&shard.members, "spec", |ordinal| {
+        for (position, shard) in seen.running().enumerate() {
+            let redundancy = |_| Redundancy::Shard { serves: position < seen.shards.len() };
+            all.extend(PodHealth::of_members(&shard.members, "spec", redundancy, |ordinal| {
                 let report = shard.report(ordinal)?;
                 let standing = match report.state {
                     InstanceState::Primary => Standing::Primary,

@@ -99,8 +99,8 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
         moves.previews = Box::pin(previews).await.into_values().flatten().collect();
     }
     let ready = obj.status.as_ref().and_then(|status| conditions::find(&status.conditions, Type::Ready));
-    let may_become_ready =
-        ready.is_none_or(|it| it.status != "True") && shards.iter().all(|it| it.primary().is_some());
+    let may_become_ready = !ready.is_some_and(conditions::holds_apart_from_findings)
+        && shards.iter().all(|shard| shard.primary().is_some());
     if spec.moves.enabled
         || may_become_ready
         || moves.record.r#move.is_some()

@@ -286,6 +286,8 @@ fn limit_updates(
 ) -> ShardedDatabaseStatus {
     let without_positions = |status: &ShardedDatabaseStatus| {
         let mut status = status.clone();
+        // The last status also has what the control loop has added to its conditions, such as findings.
+        status.conditions.clear();
         status.positions_at = None;
         for instance in status.shards.iter_mut().flat_map(|shard| &mut shard.instances) {
             (instance.received_lsn, instance.replayed_lsn, instance.lag_bytes) = (None, None, None);

@@ -1,6 +1,7 @@
 //! Tests of plans and statuses for different observations.
 
 mod changes;
+mod findings;
 mod health;
 mod moves;
 mod rebuild;

@@ -23,7 +23,7 @@ pub use validate::Valid;
 use crate::{
     children::Parent,
     failure::Failure,
-    health::PodHealth,
+    health::{PodHealth, Redundancy},
     kube::Context,
     members::{
         Members,
@@ -128,11 +128,20 @@ impl Kind for StorageClusters {
     }
 
     fn health<'a>(obj: &'a StorageCluster, seen: &'a Observed) -> Vec<PodHealth<'a>> {
-        seen.cluster.health(
-            "spec",
-            u16::MAX,
-            obj.status.as_ref().and_then(|status| status.operation.as_ref()),
-        )
+        let status = obj.status.as_ref();
+        let copies = status.and_then(|status| usize::try_from(status.copies?).ok()).unwrap_or(1);
+        let report = seen.cluster.reports.values().find_map(|report| report.storage.as_ref());
+        // An upload stores a majority of the copies. A replaced volume has taken one of them away until it is refilled.
+        let are_doubled = copies > 1
+            && status.is_some_and(|status| status.refill.is_none())
+            && report.is_some_and(|report| report.upgraded && report.lost == 0);
+
+        let operation = status.and_then(|status| status.operation.as_ref());
+        seen.cluster.health("spec", u16::MAX, operation, |vote| Redundancy::Files {
+            vote,
+            copies,
+            are_doubled,
+        })
     }
 
     async fn call(ctx: &Context, _: &StorageCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

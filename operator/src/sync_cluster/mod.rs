@@ -16,7 +16,7 @@ use crate::{
         pod::{refresh_mounts, with_certificates},
     },
     failure::Failure,
-    health::PodHealth,
+    health::{PodHealth, Redundancy},
     kube::Context,
     members, names,
     progress::Steps,
@@ -143,7 +143,8 @@ impl Kind for SyncClusters {
     }
 
     fn health<'a>(obj: &'a SyncCluster, seen: &'a Observed) -> Vec<PodHealth<'a>> {
-        seen.health("spec", u16::MAX, obj.status.as_ref().and_then(|status| status.operation.as_ref()))
+        let operation = obj.status.as_ref().and_then(|status| status.operation.as_ref());
+        seen.health("spec", u16::MAX, operation, Redundancy::Log)
     }
 
     async fn call(ctx: &Context, _: &SyncCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

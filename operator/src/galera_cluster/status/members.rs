@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_client::galera::{self, MemberReport, Position};
 use quartet_crds::common::volume_used_percent;
+use quartet_crds::conditions::{self, Reason, Type};
 use quartet_crds::galera_cluster::{GaleraClusterStatus, MemberState, MemberStatus};
 
 use super::super::plan::ClusterView;
@@ -164,6 +165,8 @@ pub(super) fn limit_writes(
 ) -> GaleraClusterStatus {
     let without_volatile = |status: &GaleraClusterStatus, positions: bool| {
         let mut status = status.clone();
+        // The last status also has what the control loop has added to its conditions, such as findings.
+        status.conditions.clear();
         status.positions_at = None;
         for member in &mut status.members {
             member.last_seen = None;
@@ -179,7 +182,8 @@ pub(super) fn limit_writes(
     let written = before.positions_at.as_ref().map_or(0, |at| at.0.as_second());
     let recently = now.as_second() < written.saturating_add(WRITE_INTERVAL_SECONDS);
     // Without a Primary component, positions decide which member may bootstrap, so they are written at once.
-    let decisive = after.primary.is_none();
+    // So are the pauses that have just made the cluster Degraded.
+    let decisive = after.primary.is_none() || (is_held_up(&after) && !is_held_up(before));
     let same = without_volatile(&after, true) == without_volatile(before, true)
         || (recently && !decisive && without_volatile(&after, false) == without_volatile(before, false));
     if same {
@@ -188,4 +192,9 @@ pub(super) fn limit_writes(
         after.members.clone_from(&before.members);
     }
     after
+}
+
+fn is_held_up(status: &GaleraClusterStatus) -> bool {
+    let degraded = conditions::find(&status.conditions, Type::Degraded);
+    degraded.is_some_and(|degraded| degraded.reason == Reason::ReplicationHeldUp.as_str())
 }
