@@ -89,7 +89,7 @@ impl Dialog {
 
 /// Ends with `done`, or shows why the resource is not Ready.
 pub(crate) fn step(now: &Resource, is_done: bool, done: String) -> Step {
-    match (is_done, now.is_ready()) {
+    match (is_done, now.is_settled()) {
         (true, _) => Step::Break(Ok(done)),
         (false, true) => Step::Continue("Waiting for the operator".to_owned()),
         (false, false) => Step::Continue(now.explain("Ready")),

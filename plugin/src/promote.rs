@@ -53,7 +53,7 @@ pub(crate) async fn run(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accept_lo
     }
 
     let check = async |now: &Resource| {
-        let is_done = now.has_primary(pod) && (now.is_ready() || !resource.is_ready());
+        let is_done = now.has_primary(pod) && (now.is_settled() || !resource.is_settled());
         Ok(step(now, is_done, format!("{pod} is the primary.")))
     };
     dialog.wait(&resource, check).await
@@ -61,10 +61,9 @@ pub(crate) async fn run(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accept_lo
 
 /// The operator acts only if the member is still at the position that the user has seen.
 async fn recover(resource: &Resource, dialog: &Dialog, pod: &str, accept_loss: bool) -> Result<()> {
-    let serves = |resource: &Resource| resource.holds("Available");
     ensure!(
-        !serves(resource),
-        "{resource} serves clients and chooses its leaders itself; promote is for a lost quorum"
+        !resource.has_quorum(),
+        "{resource} has a quorum and chooses its leaders itself; promote is for a lost quorum"
     );
 
     let member = resource.status.members.iter().find(|member| member.name == pod);
@@ -77,7 +76,7 @@ async fn recover(resource: &Resource, dialog: &Dialog, pod: &str, accept_loss: b
         .patch(json!({"spec": {"recovery": {"bootstrapFrom": {"member": pod, "position": position}}}}))
         .await?;
     dialog
-        .wait(resource, async |now| Ok(step(now, serves(now), format!("{now} serves clients again."))))
+        .wait(resource, async |now| Ok(step(now, now.has_quorum(), format!("{now} serves clients again."))))
         .await
 }
 

@@ -65,7 +65,7 @@ pub(crate) async fn restart(resource: &Resource, dialog: &Dialog) -> Result<()> 
         let pods = now.members().await?;
         let back = pods.iter().filter(|pod| is_ready(pod) && is_new(pod)).count();
         let all = pods.len().max(old.len());
-        let step = step(now, back == all && now.is_ready(), format!("{now} has restarted."));
+        let step = step(now, back == all && now.is_settled(), format!("{now} has restarted."));
         Ok(step.map_continue(|what| format!("{back}/{all} restarted. {what}")))
     };
     dialog.wait(resource, check).await

@@ -7,6 +7,7 @@ use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use quartet_crds::common::{BackupStatus, CommonSpec, TlsStatus};
+use quartet_crds::conditions::holds_apart_from_findings;
 use quartet_crds::sharded_database::ShardStatus;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -155,8 +156,21 @@ impl Resource {
         self.status.observed_generation == self.metadata.generation
     }
 
+    /// For what is shown. Commands wait for [`Self::is_settled`].
     pub(crate) fn is_ready(&self) -> bool {
-        self.holds("Ready") && self.is_observed() && self.metadata.deletion_timestamp.is_none()
+        self.holds("Ready") && self.is_settled()
+    }
+
+    /// Whether it is Ready apart from the findings of its members, which a command may be about to cure.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.condition("Ready").is_some_and(holds_apart_from_findings)
+            && self.is_observed()
+            && self.metadata.deletion_timestamp.is_none()
+    }
+
+    /// Whether it is Available apart from the findings of its members.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.condition("Available").is_some_and(holds_apart_from_findings)
     }
 
     pub(crate) fn holds(&self, condition: &str) -> bool {
@@ -213,5 +227,30 @@ impl Resource {
     pub(crate) async fn patch(&self, mut patch: Value) -> Result<()> {
         patch["metadata"]["uid"] = json!(self.metadata.uid);
         self.kubectl.patch(&self.kind.path(self.name()), &patch).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::Args;
+
+    #[test]
+    fn commands_do_not_wait_for_findings_and_do_not_take_them_for_a_lost_quorum() {
+        let kubectl = Args::parse_from(["x", "status", "storage/files"]).kubectl;
+        for (reason, is_finding) in [("VolumeFailing", true), ("ReplicaStalled", true), ("QuorumLost", false)]
+        {
+            let conditions = ["Ready", "Available"].map(|name| {
+                json!({"type": name, "status": "False", "reason": reason, "message": "Why.",
+                    "lastTransitionTime": "2026-01-01T00:00:00Z"})
+            });
+            let object = json!({"metadata": {"name": "files"}, "status": {"conditions": conditions}});
+            let resource = Resource::read(&kubectl, Kind::Storage, object).unwrap();
+
+            assert!(!resource.is_ready(), "{reason}");
+            assert_eq!([resource.is_settled(), resource.has_quorum()], [is_finding; 2], "{reason}");
+        }
     }
 }

@@ -90,12 +90,13 @@ fn history(status: &Value) -> String {
 }
 
 fn headline(resource: &Resource) -> String {
+    let problem = problem(resource).map(|problem| format!(" {problem}")).unwrap_or_default();
     if !resource.is_observed() {
         format!("{resource}: the operator has not seen the current spec. If that lasts, check that it runs.")
     } else if resource.is_ready() {
-        format!("{resource} is Ready, with {} members.{}", resource.status.member_summary, problem(resource))
+        format!("{resource} is Ready, with {} members.{problem}", resource.status.member_summary)
     } else {
-        format!("{resource} is NOT Ready. {}{}", resource.explain("Ready"), problem(resource))
+        format!("{resource} is NOT Ready. {}{problem}", resource.explain("Ready"))
     }
 }
 
@@ -109,14 +110,11 @@ fn standby(status: &BackupStatus, now: Timestamp) -> Option<String> {
     ))
 }
 
-/// Empty if the resource is not Degraded, or if Ready says the same.
-fn problem(resource: &Resource) -> String {
+/// None if the resource is not Degraded, or if Ready says the same.
+pub(crate) fn problem(resource: &Resource) -> Option<String> {
     let degraded = resource.explain("Degraded");
-    if resource.holds("Degraded") && !resource.explain("Ready").starts_with(&degraded) {
-        format!(" Problem: {degraded}")
-    } else {
-        String::new()
-    }
+    let is_news = resource.holds("Degraded") && !resource.explain("Ready").starts_with(&degraded);
+    is_news.then(|| format!("Problem: {degraded}"))
 }
 
 /// A warning if the pods of a Ready resource are not all Ready. Only the operator updates the status.

@@ -12,6 +12,7 @@ use crate::dialog::{Dialog, step};
 use crate::kubectl::Kubectl;
 use crate::objects::{is_ready, name};
 use crate::resource::{Kind, Resource};
+use crate::status;
 
 pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accept_loss: bool) -> Result<()> {
     let claim_name = format!("data-{pod}");
@@ -40,7 +41,12 @@ pub(crate) async fn replace(kubectl: &Kubectl, dialog: &Dialog, pod: &str, accep
     let check = async |now: &Resource| {
         let new = kubectl.find::<Pod>("pod", pod).await?;
         let is_back = new.is_some_and(|new| new.metadata.uid != old_uid && is_ready(&new));
-        Ok(step(now, is_back && now.is_ready(), format!("{pod} has another volume, and {now} is Ready.")))
+        let done = if now.is_ready() {
+            format!("{pod} has another volume, and {now} is Ready.")
+        } else {
+            format!("{pod} has another volume, but {now} is not Ready. {}", now.explain("Ready"))
+        };
+        Ok(step(now, is_back && now.is_settled(), done))
     };
     dialog.wait(&resource, check).await
 }
@@ -111,5 +117,7 @@ async fn consequences(resource: &Resource, pod: &str) -> Result<String> {
     if !resource.is_ready() {
         lines.push(format!("The resource is not Ready. {}", resource.explain("Ready")));
     }
+    // It may say that the volume has the only good copy.
+    lines.extend(status::problem(resource));
     Ok(lines.join("\n"))
 }

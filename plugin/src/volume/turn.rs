@@ -84,7 +84,7 @@ async fn obstacle(resource: &Resource, pod: &str, was_up: bool) -> Result<Option
         }
         Err(error) if !is_forbidden(&error) => return Err(error),
         // A resource that is Ready has the members of its spec. For a pod that is down, the others do not matter.
-        Err(_) if resource.is_ready() || (!is_up && resource.is_observed()) => {}
+        Err(_) if resource.is_settled() || (!is_up && resource.is_observed()) => {}
         Err(_) => {
             return Ok(Some(Obstacle::Refusal(format!(
                 "{resource} is not Ready, so its status does not prove that this is safe. Try again when it is, or \
