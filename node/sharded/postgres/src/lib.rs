@@ -20,6 +20,7 @@
 //! | `output` | PostgreSQL's log |
 //! | `schema`, `passwords`, `rights` | databases, users, and what these may do |
 //! | `collations` | indexes after a change of ICU or the C library |
+//! | `findings` | the faults of a running server, for the status of the resource |
 //! | `service`, `statistics` | HTTP for probes, metrics and the operator; PostgreSQL's own metrics |
 
 mod archive;
@@ -29,6 +30,7 @@ pub mod contents;
 mod control;
 pub mod decide;
 mod fence;
+mod findings;
 pub mod inputs;
 mod manager;
 mod memory;

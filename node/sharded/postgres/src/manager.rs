@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::database::InstanceReport;
+use quartet_findings::Findings;
 use quartet_supervise::{Children, OomKills};
 use quartet_topology::fence::FenceState;
 use quartet_topology::message::{Assignment, Duty, Id, Role, Upstream};
@@ -81,6 +82,7 @@ pub(crate) struct Parts {
     pub(crate) facts: watch::Sender<Facts>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) fence: Fence,
+    pub(crate) findings: Findings,
     pub(crate) local: Local,
     pub(crate) stops: watch::Receiver<u32>,
     /// Until this time, the operator wants another instance to be the primary.

@@ -17,8 +17,9 @@ use quartet_topology::message::Id;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::archive::{Archiver, Instance};
+use crate::archive::{ArchiveCounts, Archiver, Instance};
 use crate::fence::Fence;
+use crate::findings::Checks;
 use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
 use crate::memory::MemoryFile;
@@ -153,7 +154,9 @@ pub async fn run_with_shared_memory(
         status: status.clone(),
         report: watch::Sender::default(),
         job: watch::Sender::default(),
+        counts: ArchiveCounts::default(),
     };
+    let checks = Checks::open(&volume, &local, &inputs, &status, &fence);
     let restore = RestoreState::open(Arc::clone(&options))?;
     let reporter = Reporter {
         options: Arc::clone(&options),
@@ -168,7 +171,7 @@ pub async fn run_with_shared_memory(
         fence: fence.clone(),
         local: local.clone(),
     };
-    let state = ServiceState::new(options.backups.clone(), report, drain, status.clone(), local.clone());
+    let state = ServiceState::new(&archiver, report, drain, checks.findings.clone());
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
@@ -196,6 +199,7 @@ pub async fn run_with_shared_memory(
         facts: facts_sender,
         status,
         fence,
+        findings: checks.findings.clone(),
         local,
         stops,
         drain_until,
@@ -209,6 +213,7 @@ pub async fn run_with_shared_memory(
     reporting.spawn(plain);
     reporting.spawn(addresses);
     reporting.spawn(archiver.run());
+    reporting.spawn(checks.run());
     Box::pin(manager.run()).await;
     drop((reporter, reporting));
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;

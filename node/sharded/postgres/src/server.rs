@@ -249,7 +249,7 @@ fn modified(file: &Path) -> Option<SystemTime> {
     fs::metadata(file).and_then(|file| file.modified()).ok()
 }
 
-fn read_proc(process: Pid, file: &str) -> String {
+pub(crate) fn read_proc(process: Pid, file: &str) -> String {
     fs::read_to_string(format!("/proc/{}/{file}", process.as_raw_pid())).unwrap_or_default()
 }
 

@@ -12,13 +12,14 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use quartet_backup::Backups;
 use quartet_client::database::{Drain, InstanceReport, InstanceState};
+use quartet_findings::Findings;
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, metrics, routes, token};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::archive::{ArchiveCounts, Archiver};
 use crate::reporter::Status;
-use crate::sql::Local;
 use crate::statistics::Statistics;
 
 #[derive(Clone)]
@@ -28,17 +29,26 @@ pub(crate) struct ServiceState {
     drain: watch::Sender<Option<Instant>>,
     status: watch::Receiver<Status>,
     statistics: Arc<Statistics>,
+    archived: ArchiveCounts,
+    findings: Findings,
 }
 
 impl ServiceState {
     pub(crate) fn new(
-        backups: Backups,
+        archiver: &Archiver,
         instance: watch::Receiver<InstanceReport>,
         drain: watch::Sender<Option<Instant>>,
-        status: watch::Receiver<Status>,
-        local: Local,
+        findings: Findings,
     ) -> Self {
-        Self { backups, instance, drain, status, statistics: Arc::new(Statistics::new(local)) }
+        Self {
+            backups: archiver.options.backups.clone(),
+            instance,
+            drain,
+            status: archiver.status.clone(),
+            statistics: Arc::new(Statistics::new(archiver.instance.local.clone())),
+            archived: archiver.counts.clone(),
+            findings,
+        }
     }
 }
 
@@ -56,8 +66,11 @@ pub(crate) fn router(state: ServiceState) -> Router {
 }
 
 pub(crate) fn admin(state: ServiceState, archive: Router, token_file: PathBuf) -> Router {
-    let routes =
-        Router::new().route("/v1/instance", get(instance)).route("/v1/drain", post(drain)).with_state(state);
+    let routes = Router::new()
+        .route("/v1/instance", get(instance))
+        .route("/v1/drain", post(drain))
+        .merge(state.findings.routes())
+        .with_state(state);
     token::required(routes::only(routes.merge(archive)), token_file)
 }
 
@@ -93,6 +106,11 @@ async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Ref
     let mut registry = Registry::default();
     let lease = Duration::from_millis(state.status.borrow().assignment.lease_ms).as_secs_f64();
     registry.register("postgres_lease_seconds", "Length of the primary's lease", ConstGauge::new(lease));
+    let ArchiveCounts { segments, failures } = state.archived.clone();
+    registry.register("postgres_wal_archived", "Segments of WAL that were copied to the bucket", segments);
+    registry.register("postgres_wal_archive_failures", "Failed attempts to archive WAL", failures);
+    state.findings.register(&mut registry);
+
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -110,8 +128,13 @@ async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Ref
     );
     gauge("postgres_term", "The shard's term", instance.term);
     gauge("postgres_timeline", "PostgreSQL's timeline", instance.timeline.into());
-    gauge("postgres_wal_received_bytes", "Position of received WAL", instance.received.0);
-    gauge("postgres_wal_replayed_bytes", "Position of replayed WAL", instance.replayed.0);
+    // A position is 0 while it is unknown. A rate would take the step back from there for new WAL.
+    if instance.received.0 > 0 {
+        gauge("postgres_wal_received_bytes", "Position of received WAL", instance.received.0);
+    }
+    if instance.replayed.0 > 0 {
+        gauge("postgres_wal_replayed_bytes", "Position of replayed WAL", instance.replayed.0);
+    }
     gauge("postgres_volume_size_bytes", "Size of the volume", instance.volume.size_bytes);
     gauge("postgres_volume_free_bytes", "Free space on the volume", instance.volume.free_bytes);
     gauge("postgres_volume_full", "1 if the volume has no room for more data", instance.volume.full.into());

@@ -15,6 +15,11 @@ use crate::sql::{Local, Session, SqlError};
 /// Half of the time that Prometheus waits by default.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+const METRICS: &str = include_str!("statistics.sql");
+/// Stands in for the view that PostgreSQL has from version 17 on.
+const OLD_CHECKPOINTER: &str = "WITH pg_stat_checkpointer (num_timed, num_requested, write_time, sync_time) AS \
+    (SELECT checkpoints_timed, checkpoints_req, checkpoint_write_time, checkpoint_sync_time FROM pg_stat_bgwriter)";
+
 type Labels = Vec<(String, String)>;
 
 pub(crate) struct Statistics {
@@ -38,8 +43,12 @@ impl Statistics {
         let mut kept = self.session.lock().await;
         let session = self.local.reuse(kept.take(), "postgres").await?;
         session.batch_execute("SET jit = off").await?;
+        let is_old = session.query_one("SELECT to_regclass('pg_stat_checkpointer') IS NULL", &[]).await?;
+        let prefix = if is_old.try_get(0)? { OLD_CHECKPOINTER } else { "" };
+        let sql = format!("{prefix} SELECT * FROM ({METRICS}) AS metrics");
+
         let mut metrics = BTreeMap::<(String, String), Vec<(Labels, f64)>>::new();
-        for row in session.query(include_str!("statistics.sql"), &[]).await? {
+        for row in session.query(sql.as_str(), &[]).await? {
             let words: Vec<String> = row.try_get(2)?;
             let labels = words.chunks(2).map(|pair| (pair[0].clone(), escaped(&pair[1]))).collect();
             metrics.entry((row.try_get(0)?, row.try_get(1)?)).or_default().push((labels, row.try_get(3)?));

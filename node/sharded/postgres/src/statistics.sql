@@ -20,6 +20,17 @@ WITH databases AS (
         ('postgres_temporary_bytes_total', 'Data that queries wrote to temporary files', '{}', temp_bytes)
     ) AS each (name, help, more, value)
     UNION ALL
+    SELECT 'postgres_checksum_failures_total', 'Pages that were read with a wrong checksum',
+        ARRAY['database', coalesce(datname::text, '')], checksum_failures
+    FROM pg_stat_database
+    UNION ALL
+    SELECT name, help, labels, value FROM pg_stat_checkpointer, LATERAL (VALUES
+        ('postgres_checkpoints_total', 'Checkpoints', '{trigger,timed}'::text[], num_timed::float8),
+        ('postgres_checkpoints_total', 'Checkpoints', '{trigger,requested}', num_requested),
+        ('postgres_checkpoint_seconds_total', 'Time that checkpoints took', '{phase,write}', write_time / 1000),
+        ('postgres_checkpoint_seconds_total', 'Time that checkpoints took', '{phase,sync}', sync_time / 1000)
+    ) AS each (name, help, labels, value)
+    UNION ALL
     SELECT 'postgres_connections', 'Open connections', label || ARRAY['state', replace(kind, ' ', '_')],
         (SELECT count(*) FROM clients WHERE clients.datid = oid AND split_part(state, ' (', 1) = kind)
     FROM databases, unnest('{active,idle,idle in transaction}'::text[]) AS kind

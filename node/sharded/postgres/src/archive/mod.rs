@@ -13,6 +13,7 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 pub(crate) use history::History;
+use prometheus_client::metrics::counter::Counter;
 pub(crate) use push::failed;
 use quartet_archive::store::Store;
 use quartet_archive::{Base, Job, PATH, Report, Task, location};
@@ -41,6 +42,14 @@ pub(crate) struct Archiver {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) report: watch::Sender<Report>,
     pub(crate) job: watch::Sender<Option<Job>>,
+    pub(crate) counts: ArchiveCounts,
+}
+
+/// For the metrics. PostgreSQL's own counters stay at 0, because its archiver is not used.
+#[derive(Clone, Default)]
+pub(crate) struct ArchiveCounts {
+    pub(crate) segments: Counter,
+    pub(crate) failures: Counter,
 }
 
 impl Archiver {
@@ -128,6 +137,7 @@ impl Archiver {
     }
 
     async fn pause_after(&self, error: &Error) {
+        self.counts.failures.inc();
         let problem = Some(error.to_string());
         if self.report.borrow().problem != problem {
             tracing::warn!(%error, "cannot archive WAL");

@@ -63,6 +63,7 @@ impl Archiver {
             if count > 0 {
                 end.position.0 += count * SEGMENT_BYTES;
                 self.store(cluster, &end).await?;
+                self.counts.segments.inc_by(count);
             }
             if count > 0 || !is_working {
                 is_working = true;

@@ -188,6 +188,7 @@ impl Manager {
         self.parts.volume.make_standby(&new)?;
         self.parts.volume.save(|saved| saved.joined = false)?;
         self.parts.volume.activate_new()?;
+        self.parts.findings.data_replaced();
         self.parts.volume.save(|saved| saved.followed = None)?;
         tracing::info!(address = tunnel.primary, "copied the primary");
         Ok(())
