@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use quartet_findings::Findings;
 use quartet_router::inputs::{Inputs, Requests, Sources};
 use quartet_router::{BackupCoordinator, BackupOptions, Mover};
 use quartet_supervise::files;
@@ -100,16 +101,12 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
             router.topology_token_file,
             backup_routes(&backups, coordinator).merge(reachability).merge(move_routes(mover)),
         );
-        (Some(quartet_topology::start_with_routes(member, token_file, metrics, admin).await?), Vec::new())
+        let member = quartet_topology::start_with_routes(member, token_file, metrics, admin).await?;
+        proxy.report_to(member.findings());
+        (Some(member), Vec::new())
     } else {
-        let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
-        if let Some(admin) = &member.admin {
-            ports.push(quartet_topology::serve_admin(
-                admin.bind(&member.security).await?,
-                reachability.merge(progress_routes(mover)),
-            ));
-        }
-        (None, ports)
+        let admin = reachability.merge(progress_routes(mover));
+        (None, ports_without_member(&proxy, &member, router.http, metrics, admin).await?)
     };
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -136,6 +133,29 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
         port.stop(Duration::ZERO).await;
     }
     Ok(())
+}
+
+/// Serves what a member of the topology would: probes, metrics, findings and the operator's routes.
+async fn ports_without_member(
+    proxy: &quartet_router::Router,
+    member: &quartet_member::Settings,
+    http: SocketAddr,
+    metrics: MoreMetrics,
+    admin_routes: axum::Router,
+) -> anyhow::Result<Vec<quartet_serve::server::Server>> {
+    let findings = Findings::default();
+    proxy.report_to(&findings);
+    let admin_routes = admin_routes.merge(findings.routes());
+    let metrics: MoreMetrics = Arc::new(move |registry| {
+        metrics(registry);
+        findings.register(registry);
+    });
+
+    let mut ports = vec![quartet_topology::serve_probes_with(http, metrics).await?];
+    if let Some(admin) = &member.admin {
+        ports.push(quartet_topology::serve_admin(admin.bind(&member.security).await?, admin_routes));
+    }
+    Ok(ports)
 }
 
 async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {

@@ -182,6 +182,11 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
 }
 
 impl Running {
+    /// The faults that this member reports about itself.
+    pub fn findings(&self) -> &quartet_findings::Findings {
+        self.shell.findings()
+    }
+
     /// `stops` counts signals to stop: the first one starts a graceful shutdown, the second one ends it.
     pub async fn serve_until(self, mut stops: watch::Receiver<u32>) -> Result<(), Ended> {
         tokio::select! {

@@ -7,7 +7,7 @@
 //! | `operations` | backups, moves to new shards, and imports |
 //! | `server` | reads the settings, accepts clients and starts the background work |
 //! | `session` | serves one client |
-//! | `background` | unfinished commits, deadlocks over shards, LISTEN |
+//! | `background` | unfinished commits, deadlocks over shards, idle clients that block others, LISTEN |
 //! | `schema` | what each database contains, and the shards' guards |
 //! | `commit` | two-phase commit and the gate |
 //! | `shards` | the primaries, logins, connections and the pool |

@@ -75,7 +75,7 @@ impl Interrupts {
 #[derive(Debug, Default)]
 pub(crate) struct Handle {
     pub(crate) key: CancelKey,
-    user: String,
+    pub(crate) user: String,
     pub(crate) interrupts: Interrupts,
     activity: Mutex<Activity>,
 }
@@ -84,12 +84,23 @@ pub(crate) struct Handle {
 pub(crate) struct Activity {
     /// When the client's current message arrived.
     pub(crate) busy_since: Option<Instant>,
+    /// When [`Sessions::idle_for`] first found it idle. Each message of the client clears it.
+    pub(crate) idle_since: Option<Instant>,
+    /// Whether it has connections of the pool, to primaries or to replicas.
+    pub(crate) has_connections: bool,
     /// Since when it has not been between two transactions.
     pub(crate) working_since: Option<Instant>,
     /// When its transaction began, in microseconds of Unix time.
     pub(crate) began_us: i64,
     /// Its connections to primaries.
     pub(crate) backends: Vec<ServerProcess>,
+}
+
+impl Activity {
+    pub(crate) fn begin_message(&mut self) {
+        self.busy_since = Some(Instant::now());
+        self.idle_since = None;
+    }
 }
 
 impl Handle {
@@ -165,6 +176,18 @@ impl Sessions {
     pub(crate) fn any_from_before(&self, time: Instant) -> bool {
         let handles: Vec<Arc<Handle>> = self.all().values().filter_map(Weak::upgrade).collect();
         handles.iter().any(|handle| handle.activity().working_since.is_some_and(|since| since < time))
+    }
+
+    /// Sessions that have connections, and whose clients have sent nothing for this long. Call it at intervals.
+    pub(crate) fn idle_for(&self, duration: Duration) -> Vec<Arc<Handle>> {
+        let now = Instant::now();
+        let mut handles: Vec<Arc<Handle>> = self.all().values().filter_map(Weak::upgrade).collect();
+        handles.retain(|handle| {
+            let mut activity = handle.activity();
+            let is_idle = activity.busy_since.is_none() && activity.has_connections;
+            is_idle && *activity.idle_since.get_or_insert(now) + duration <= now
+        });
+        handles
     }
 
     /// Sessions on several shards that have been working on one message for this long.

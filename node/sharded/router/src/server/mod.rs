@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use quartet_client::sharding::Settings;
+use quartet_findings::{Finding, FindingKind, Findings};
 use quartet_security::Security;
 use quartet_topology::view::View;
 use tokio::net::TcpListener;
@@ -17,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::background::deadlock::{self, Waiters};
-use crate::background::recovery;
+use crate::background::{idle_holders, recovery};
 use crate::schema::catalogs;
 use crate::session::{self, Shared, stopped};
 use crate::shards::Shards;
@@ -86,6 +87,11 @@ impl Router {
         self.current.send_modify(|shared| *shared = shared.hand_over(shards));
     }
 
+    /// Reports the router's faults there. It has no effect once the router serves.
+    pub fn report_to(&self, findings: &Findings) {
+        self.shared().faults.report_to(findings);
+    }
+
     /// Adds the current values of the router's metrics.
     pub fn register_metrics(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("router");
@@ -130,6 +136,10 @@ impl Router {
         let (mut tasks, count, shared) = (JoinSet::new(), self.shards().count(), self.shared());
         tasks.spawn(async move { catalogs::maintain(&shared.catalogs).await });
         tasks.spawn(pool::maintain(self.shared().pool.clone(), self.shards()));
+        let shared = self.shared();
+        tasks.spawn(async move {
+            idle_holders::watch(&shared.shards, &shared.sessions, &shared.pool, &shared.faults).await;
+        });
         for shard in 0..count {
             let router = self.clone();
             tasks.spawn(router_messages::listen(self.shards(), shard, move |message| router.handle(message)));
@@ -165,6 +175,14 @@ impl Router {
         None
     }
 
+    fn too_many_clients(&self) -> Finding {
+        let cause =
+            format!("it has reached its limit of {} clients, and refuses logins", self.max_connections);
+        Finding::new(FindingKind::ConnectionsExhausted, cause).with_remedy(
+            "Close the connections that your applications do not use, or add routers with spec.router.replicas.",
+        )
+    }
+
     async fn accept(
         self: Arc<Self>,
         listener: TcpListener,
@@ -189,6 +207,9 @@ impl Router {
                         }
                     };
                     let slot = slots.clone().try_acquire_owned().ok();
+                    if slot.is_none() {
+                        self.shared().faults.findings().note("clients", self.too_many_clients());
+                    }
                     sessions.spawn(session::serve(self.shared(), stream, direct, slot, stop.clone()));
                 }
                 Some(_) = sessions.join_next() => {}

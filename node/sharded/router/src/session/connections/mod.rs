@@ -226,10 +226,15 @@ impl Connections {
                         self.slot = None;
                     }
                     if Instant::now() >= deadline {
+                        self.context.router.faults.primary_unreachable(shard);
                         return Err(unreachable(shard, &error.describe()).into());
                     }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     self.context.handle.interrupts.check()?;
+                }
+                Err(error) => {
+                    self.context.router.faults.statement_failed(shard, &error);
+                    return Err(error);
                 }
                 connected => return connected,
             }
@@ -341,6 +346,7 @@ impl Connections {
         let instances = self.held.iter().map(|pooled| &pooled.instance);
         let primaries = instances.filter(|instance| instance.target.role == Role::Primary);
         let mut activity = self.context.handle.activity();
+        activity.has_connections = !self.held.is_empty();
         activity.backends.clear();
         activity.backends.extend(primaries.map(|instance| (instance.target.shard, instance.process.0)));
     }

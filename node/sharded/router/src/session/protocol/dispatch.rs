@@ -38,6 +38,12 @@ impl Session {
 
         let reach = std::mem::replace(&mut self.transaction.reach, outer_reach);
         self.context.router.metrics.record_statement(reach, began.elapsed());
+        // A client that retries a failed statement also runs BEGIN and ROLLBACK, which prove nothing.
+        let is_query =
+            prepared.statement.as_ref().is_some_and(|statement| matches!(statement.action, Action::Query));
+        if is_query && tag.is_ok() {
+            self.context.router.faults.statement_succeeded(reach, &self.context.router.shards);
+        }
         tag.map_err(|error| self.with_cause(error, prepared.statement.as_ref()))
     }
 

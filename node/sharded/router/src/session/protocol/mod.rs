@@ -167,7 +167,7 @@ impl Session {
             if let Err(error) = self.enter().await {
                 break error;
             }
-            self.context.handle.activity().busy_since = Some(Instant::now());
+            self.context.handle.activity().begin_message();
             self.transaction.connections.set_usage(Usage::Active);
             self.transaction.follow_client_check();
 
@@ -291,6 +291,10 @@ impl Session {
         let is_lost = matches!(error, QueryError::ConnectionLost(_));
         let code = if is_lost { transaction_lost("").code } else { error.code() };
         self.context.router.metrics.record_error(&code);
+        // The connections report the errors of their shards.
+        if matches!(error, QueryError::Router(_)) {
+            self.context.router.faults.statement_failed(home, &error);
+        }
         if interrupt == Some(Interrupt::Deadlock) && code == SqlState::T_R_DEADLOCK_DETECTED {
             self.context.router.metrics.deadlocks.inc();
         }

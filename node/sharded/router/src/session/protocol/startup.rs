@@ -65,6 +65,7 @@ pub(super) async fn start_session(
         Ok(None) => return Ok(None),
         Err(error) => {
             applicant.record_refusal(&error);
+            router.faults.login_failed(&error);
             return client.refuse(error).await;
         }
     };
@@ -113,9 +114,13 @@ pub(super) async fn start_session(
         idle_until: None,
     };
     match session.open().await {
-        Ok(()) => Ok(Some(session)),
+        Ok(()) => {
+            session.context.router.faults.login_succeeded();
+            Ok(Some(session))
+        }
         Err(error) => {
             applicant.record_refusal(&error);
+            session.context.router.faults.login_failed(&error);
             session.client.refuse(error).await
         }
     }

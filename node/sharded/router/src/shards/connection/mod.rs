@@ -36,6 +36,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::control::interrupts::Interrupts;
+use crate::shards::faults::Faults;
 use crate::shards::topology::{Role, Target, Topology};
 
 /// How often a wait checks the topology, and repeats a request to cancel.
@@ -68,6 +69,8 @@ pub(crate) struct ServerConnection {
     /// The fingerprint of the catalog of its last statement.
     catalog: Option<u64>,
     pub(crate) interrupts: Interrupts,
+    /// Only for the connections of clients.
+    pub(crate) faults: Option<Arc<Faults>>,
     canceled: Option<Instant>,
     /// Requests that are sent together with the next one.
     queued: BytesMut,
@@ -271,7 +274,10 @@ impl ServerConnection {
             match frame.tag {
                 Backend::ParameterStatus => self.set_parameter(frame.body)?,
                 Backend::ErrorResponse if self.failure.is_none() => {
-                    self.failure = Some(QueryError::Postgres(frame.body));
+                    let error = self.failure.insert(QueryError::Postgres(frame.body));
+                    if let Some(faults) = &self.faults {
+                        faults.statement_failed(self.target.shard, error);
+                    }
                 }
                 Backend::ReadyForQuery => {
                     let status = TransactionStatus::from(Reader::new(frame.body).u8()?);

@@ -223,6 +223,11 @@ impl Pool {
         self.slots().limits().all
     }
 
+    /// How many waits for a slot have timed out.
+    pub(crate) fn timeouts(&self) -> u64 {
+        self.timeouts.get()
+    }
+
     fn slots(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
