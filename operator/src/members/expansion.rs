@@ -229,6 +229,9 @@ impl Volume<'_> {
         if is_too_small && larger_bytes > self.requested_bytes {
             return Some(self.expand(larger_bytes, Some(before)));
         }
+        if is_too_small && self.capacity_bytes >= self.max_bytes {
+            return self.at_limit();
+        }
         Some(self.unfinished())
     }
 

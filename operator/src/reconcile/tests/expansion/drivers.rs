@@ -144,6 +144,22 @@ async fn claims_that_a_released_operator_has_left_stuck_grow_again() {
 }
 
 #[tokio::test]
+async fn a_last_step_that_the_disk_already_had_is_no_failure() {
+    let mut cloud = Cloud::new(Driver::new(Rounding::Up, true), "10Gi", Some("13Gi")).await;
+    for request in ["12800Mi", "13Gi"] {
+        cloud.expand_as_released(request);
+    }
+    cloud.wait_minutes(10).await;
+    assert_eq!(cloud.blocked(), "");
+    cloud.fill().await;
+    cloud.namespace.assert_blocked("MaxSizeReached", "13Gi").await;
+
+    cloud.set_storage(json!({"maxSize": "100Gi"})).await;
+    cloud.wait_minutes(1).await;
+    assert!(cloud.disk.bytes > 13 * GIB && cloud.blocked().is_empty(), "{}", cloud.blocked());
+}
+
+#[tokio::test]
 async fn a_claim_that_waits_for_the_kubelet_for_good_grows_after_its_replacement() {
     let driver = Driver::new(Rounding::Down, true);
     let mut cloud = Cloud::new(driver, "2Gi", Some("100Gi")).await;
