@@ -13,15 +13,25 @@ data:
       return {status = word, message = condition.reason .. ": " .. condition.message}
     end
     local ready = conditions.Ready
+    local problem = holds("Degraded") and conditions.Degraded.reason
     if ready == nil or status.observedGeneration ~= obj.metadata.generation then
       return {status = "Progressing", message = "Waiting for the operator"}
     elseif holds("Stalled") then
       return health("Degraded", conditions.Stalled)
     elseif ready.reason == "Paused" or ready.reason == "Hibernated" then
       return health("Suspended", ready)
-    elseif ready.reason == "MembersUnready" and holds("Available") then
+    elseif ready.reason == "SecretNotFound" then
+      -- The Secret may still arrive. If it does not, the resource becomes Stalled.
       return health("Progressing", ready)
-    elseif holds("Degraded") and not holds("Progressing") then
+    elseif problem == "VolumeFailing" or problem == "DataDamaged" then
+      -- These need a person, also while a change is in progress.
+      return health("Degraded", conditions.Degraded)
+    elseif problem == "TablesNotReplicated" and holds("Ready") then
+      -- The migration that repairs the tables may be in a later wave.
+      return health("Healthy", conditions.Degraded)
+    elseif problem == "MembersUnready" and ready.reason == problem and holds("Available") then
+      return health("Progressing", ready)
+    elseif problem and not holds("Progressing") then
       return health("Degraded", conditions.Degraded)
     elseif holds("Ready") then
       return health("Healthy", ready)

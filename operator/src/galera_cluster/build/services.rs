@@ -20,7 +20,11 @@ fn outer(valid: &Valid, name: String, ports: Vec<ServicePort>, asked: &OuterServ
 }
 
 pub fn clients(valid: &Valid) -> Service {
-    let ports = vec![port("mysql", CLIENT_PORT), to("legacy", i32::from(LEGACY_PORT), CLIENT_PORT)];
+    // A service mesh knows `mysql` by its name or number. On another port, it would wait for the client's first bytes to
+    // detect the protocol, but MariaDB speaks first.
+    let app_protocol = Some("tcp".to_owned());
+    let legacy = ServicePort { app_protocol, ..to("legacy", i32::from(LEGACY_PORT), CLIENT_PORT) };
+    let ports = vec![port("mysql", CLIENT_PORT), legacy];
     outer(valid, valid.parent.name.clone(), ports, &valid.spec.service)
 }
 

@@ -4,10 +4,16 @@ use jiff::Timestamp;
 use kube::core::object::HasStatus;
 use kube_cel::cel;
 use mlua::{IntoLua, Lua};
-use quartet_crds::common::CommonSpec;
+use quartet_crds::{
+    common::CommonSpec,
+    conditions::{Reason, Status, Type},
+};
 use serde_json::{Value, json};
 
-use super::resource::{CHILD, REVISIONS, SECRET, cluster, set_spec, settle};
+use super::{
+    namespace::{CORE, Namespace},
+    resource::{CHILD, REVISIONS, SECRET, cluster, set_spec, settle},
+};
 use crate::{
     fixture::{Cluster, Model},
     galera_cluster,
@@ -52,22 +58,26 @@ fn flux_health(resource: &Value) -> &'static str {
     ["inProgress", "failed", "current"].into_iter().find(holds).unwrap_or("inProgress")
 }
 
+fn argo_cd_health(resource: &Value) -> String {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/gitops/argocd-cm.yaml");
+    let settings: Value = serde_norway::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
+    let key = format!("resource.customizations.health.quartet.dev_{}", resource["kind"].as_str().unwrap());
+    // Argo CD has Lua 5.1 too, without most libraries.
+    let lua = Lua::new_with(mlua::StdLib::NONE, mlua::LuaOptions::default()).unwrap();
+    lua.globals().set("obj", to_lua(&lua, resource)).unwrap();
+    let health: mlua::Table = lua.load(settings["data"][&key].as_str().unwrap()).eval().unwrap();
+    assert!(!health.get::<String>("message").unwrap().is_empty());
+    health.get("status").unwrap()
+}
+
 /// Completes the stored status as the control loop does. Returns Argo CD's health, and whether it is Stalled.
 /// Flux must agree.
 fn health<M: Model>(cluster: &mut Cluster<M>) -> String {
     let mut resource = json!(cluster.resource);
     stalled::report(&mut resource["status"], Timestamp::UNIX_EPOCH);
     *cluster.resource.status_mut() = serde_json::from_value(resource["status"].clone()).unwrap();
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/gitops/argocd-cm.yaml");
-    let settings: Value = serde_norway::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
-    let key = format!("resource.customizations.health.quartet.dev_{}", resource["kind"].as_str().unwrap());
-    // Argo CD has Lua 5.1 too, without most libraries.
-    let lua = Lua::new_with(mlua::StdLib::NONE, mlua::LuaOptions::default()).unwrap();
-    lua.globals().set("obj", to_lua(&lua, &resource)).unwrap();
-    let health: mlua::Table = lua.load(settings["data"][&key].as_str().unwrap()).eval().unwrap();
-    assert!(!health.get::<String>("message").unwrap().is_empty());
     let is_stalled = resource["status"].to_string().contains("\"Stalled\"");
-    let health = health.get::<String>("status").unwrap();
+    let health = argo_cd_health(&resource);
 
     let for_flux = match health.as_str() {
         "Healthy" | "Suspended" => "current",
@@ -104,6 +114,82 @@ fn check_health<M: Model>(mut cluster: Cluster<M>) {
 fn argo_cd_and_flux_follow_the_life_of_a_resource() {
     check_health(storage_cluster::tests::cluster());
     check_health(galera_cluster::fixture::cluster());
+}
+
+/// Argo CD's health of a resource that is available. `not_ready`: the reason of Ready, if that is False.
+/// `holding`: the other conditions that are True.
+fn judged(not_ready: Option<Reason>, holding: &[(Type, Reason)]) -> String {
+    let condition = |r#type: Type, holds: bool, reason: Reason| {
+        let status = Status::from(holds).as_str();
+        json!({"type": r#type.as_str(), "status": status, "reason": reason.as_str(), "message": ""})
+    };
+    let mut conditions = vec![
+        condition(Type::Ready, not_ready.is_none(), not_ready.unwrap_or(Reason::AllMembersReady)),
+        condition(Type::Available, true, Reason::Serving),
+    ];
+    conditions.extend(holding.iter().map(|(r#type, reason)| condition(*r#type, true, *reason)));
+
+    let status = json!({"observedGeneration": 1, "conditions": conditions});
+    argo_cd_health(&json!({"kind": "GaleraCluster", "metadata": {"generation": 1}, "status": status}))
+}
+
+#[test]
+fn a_ready_resource_with_a_problem_is_degraded_unless_a_migration_repairs_it() {
+    let is_passed = |reason: &Reason| judged(None, &[(Type::Degraded, *reason)]) != "Degraded";
+    let passed: Vec<_> = Reason::ALL.iter().copied().filter(is_passed).collect();
+    assert_eq!(passed, [Reason::TablesNotReplicated]);
+    assert_eq!(judged(None, &[(Type::Degraded, Reason::TablesNotReplicated)]), "Healthy");
+}
+
+#[test]
+fn faults_of_running_members_are_degraded_unless_an_update_may_cure_them() {
+    for (fault, during_an_update) in [
+        (Reason::VolumeFailing, "Degraded"),
+        (Reason::DataDamaged, "Degraded"),
+        (Reason::ConnectionsExhausted, "Progressing"),
+        (Reason::ReplicationHeldUp, "Progressing"),
+        (Reason::ReplicaStalled, "Progressing"),
+        (Reason::RequestsFailing, "Progressing"),
+    ] {
+        let degraded = (Type::Degraded, fault);
+        assert_eq!(judged(Some(fault), &[degraded]), "Degraded", "{fault}");
+        assert_eq!(judged(Some(Reason::MembersUnready), &[degraded]), "Degraded", "{fault}");
+
+        let updating = [degraded, (Type::Progressing, Reason::RollingOut)];
+        assert_eq!(judged(Some(Reason::RollingOut), &updating), during_an_update, "{fault}");
+    }
+    let restarting = [(Type::Degraded, Reason::MembersUnready)];
+    assert_eq!(judged(Some(Reason::MembersUnready), &restarting), "Progressing");
+}
+
+#[test]
+fn a_missing_secret_is_degraded_only_once_it_is_stalled() {
+    let missing = Reason::SecretNotFound;
+    for problem in Reason::ALL {
+        let degraded = (Type::Degraded, *problem);
+        assert_eq!(judged(Some(missing), &[degraded]), "Progressing", "{problem}");
+        assert_eq!(judged(Some(missing), &[degraded, (Type::Stalled, missing)]), "Degraded", "{problem}");
+    }
+}
+
+/// The Service of an earlier release gets the protocol, too.
+#[tokio::test]
+async fn the_legacy_port_declares_its_protocol_without_a_restart() {
+    let namespace = Namespace::serving_galera(&json!({})).await;
+    let path = format!("{CORE}/services/demo");
+    let legacy = || namespace.api.get(&path).unwrap()["spec"]["ports"][1].clone();
+    namespace.api.edit(&path, |service| {
+        service["spec"]["ports"][1].as_object_mut().unwrap().remove("appProtocol");
+    });
+    let specs = |kind: &str| -> Vec<Value> {
+        namespace.all(kind).into_values().map(|mut workload| workload["spec"].take()).collect()
+    };
+    let workloads = || [namespace.pod_uids(), specs("/statefulsets/"), specs("/deployments/")];
+    let before = workloads();
+
+    namespace.settle().await;
+    assert_eq!((&legacy()["name"], &legacy()["appProtocol"]), (&json!("legacy"), &json!("tcp")));
+    assert_eq!(workloads(), before);
 }
 
 #[tokio::test]
