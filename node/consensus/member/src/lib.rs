@@ -19,6 +19,7 @@ mod backup;
 mod draining;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
+mod health;
 mod member;
 mod metrics;
 mod newest_cluster;
@@ -36,6 +37,7 @@ mod versions;
 
 pub use backup::Snapshots;
 pub use draining::DrainStart;
+pub use health::Limits;
 pub use member::{Member, Standings};
 pub use request::{Keyed, refusal};
 pub use role::Role;

@@ -12,6 +12,7 @@ use quartet_replica::GroupId;
 use quartet_replica::runtime::Handle;
 
 use crate::draining::{DrainStart, Draining};
+use crate::health::Limits;
 use crate::member::Member;
 use crate::readiness::{self, Readiness};
 use crate::traffic::Traffic;
@@ -35,6 +36,7 @@ struct Inner {
     member: Arc<dyn Member>,
     readiness: Readiness,
     findings: Findings,
+    limits: Limits,
     traffic: Traffic,
     draining: Draining,
     /// Only after the start. If lagging made members not ready later, load would empty the Service.
@@ -54,11 +56,13 @@ impl Deref for Shell {
 
 impl Shell {
     pub fn new(about: About, member: Arc<dyn Member>) -> Self {
+        let findings = Findings::default();
         Self(Arc::new(Inner {
             about,
             member,
             readiness: Readiness::default(),
-            findings: Findings::default(),
+            limits: Limits::new(findings.clone()),
+            findings,
             traffic: Traffic::default(),
             draining: Draining::default(),
             is_catching_up: AtomicBool::new(false),
@@ -74,6 +78,11 @@ impl Shell {
     /// The faults that this member reports about itself.
     pub fn findings(&self) -> &Findings {
         &self.0.findings
+    }
+
+    /// Where to record that a limit is used up.
+    pub fn limits(&self) -> &Limits {
+        &self.0.limits
     }
 
     /// What to tell clients while the cluster waits for its restore from a backup.
@@ -158,7 +167,8 @@ impl Shell {
         self.0.is_catching_up.store(true, Ordering::Relaxed);
         self.0.awaits_share.store(true, Ordering::Relaxed);
         let (this, mut draining) = (self.clone(), self.draining());
-        async move {
+        let health = crate::health::watch(self, replica.clone(), Vec::new(), "partition");
+        let catch_up = async move {
             replica.caught_up().await;
             this.0.is_catching_up.store(false, Ordering::Relaxed);
 
@@ -168,6 +178,9 @@ impl Shell {
                 () = replica.take_share() => {}
             }
             this.0.awaits_share.store(false, Ordering::Relaxed);
+        };
+        async move {
+            tokio::join!(catch_up, health);
         }
     }
 
