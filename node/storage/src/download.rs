@@ -21,6 +21,8 @@ use crate::storage::Storage;
 
 /// So little fits into the buffer of a socket, and needs neither a stream nor reserved memory.
 const SENT_AT_ONCE_BYTES: usize = 16 << 10;
+/// The name of these requests in a finding.
+const SCOPE: &str = "downloads";
 
 pub(crate) struct Download {
     storage: Arc<Storage>,
@@ -144,7 +146,11 @@ impl Download {
         let chunk = match reader.next().await.and_then(|chunk| chunk.ok_or("the file is incomplete".into())) {
             Ok(chunk) => chunk,
             Err(_) if names.file(key).await?.is_none() => return Err(Unreadable::Deleted),
-            Err(why) => return Err(Unreadable::Refused(Refusal::unavailable("unreadable", why))),
+            Err(why) => {
+                let refusal = Refusal::unavailable("unreadable", why);
+                self.storage.shell.findings().request_failed(SCOPE, &refusal.detail().code);
+                return Err(Unreadable::Refused(refusal));
+            }
         };
         let mut piece =
             chunk.slice(usize::try_from(range.start % chunk_bytes).unwrap_or(0).min(chunk.len())..);
@@ -153,6 +159,9 @@ impl Download {
         if !rest.is_empty() {
             self.ranges.push_front((key, rest));
             self.reader = Some(reader);
+        }
+        if self.ranges.is_empty() {
+            self.storage.shell.findings().request_succeeded(|| SCOPE);
         }
         Ok(Some(piece))
     }

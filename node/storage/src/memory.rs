@@ -1,9 +1,10 @@
 //! Divides the memory of a member: half for the records of files, the rest for transfers and the process.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quartet_member::Limits;
 use quartet_serve::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -29,7 +30,6 @@ const RELAY_BYTES: u64 = 3 * CHUNK;
 const BLOCK_BYTES: u64 = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
 pub(crate) struct Memory {
     records_bytes: u64,
     /// A slow client keeps its memory for long. Each kind of transfer has its own share, so that it delays no other kind.
@@ -42,18 +42,19 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new(total_bytes: u64) -> Self {
+    pub(crate) fn new(total_bytes: u64, limits: &Limits) -> Self {
         let scaled = total_bytes.clamp(SCALED_BYTES.0, SCALED_BYTES.1);
+        let share = |name, bytes| Share::new(name, bytes, limits.clone());
         Self {
             records_bytes: total_bytes
                 .saturating_sub(PROCESS_BYTES)
                 .clamp(total_bytes / 8, total_bytes / 2)
                 .min(RECORDS_BYTES_MAX),
-            small_downloads: Share::new("small downloads", scaled / 32),
-            large_downloads: Share::new("large downloads", scaled / 8),
-            small_uploads: Share::new("small uploads", scaled / 16),
-            large_uploads: Share::new("large uploads", scaled / 16 * 3),
-            relays: Share::new("reads from other members", (scaled / 32).max(4 * RELAY_BYTES)),
+            small_downloads: share("small downloads", scaled / 32),
+            large_downloads: share("large downloads", scaled / 8),
+            small_uploads: share("small uploads", scaled / 16),
+            large_uploads: share("large uploads", scaled / 16 * 3),
+            relays: share("reads from other members", (scaled / 32).max(4 * RELAY_BYTES)),
         }
     }
 
@@ -115,28 +116,39 @@ pub(crate) fn records_bytes(counts: &Counts) -> u64 {
     (tables + names) * TABLES_PERCENT / 100 + deleted * DELETED_BYTES
 }
 
-#[derive(Debug)]
 struct Share {
     name: &'static str,
     bytes: u64,
     free_bytes: Arc<Semaphore>,
+    /// How many transfers have got memory.
+    admitted: AtomicU64,
+    limits: Limits,
 }
 
 impl Share {
-    fn new(name: &'static str, bytes: u64) -> Self {
-        Self { name, bytes, free_bytes: Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0))) }
+    fn new(name: &'static str, bytes: u64, limits: Limits) -> Self {
+        let free_bytes = Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0)));
+        Self { name, bytes, free_bytes, admitted: AtomicU64::new(0), limits }
     }
 
     async fn take(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Refusal> {
+        let admitted_before = self.admitted.load(Ordering::Relaxed);
         let permit =
             Arc::clone(&self.free_bytes).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
-        match tokio::time::timeout(TIMEOUT, permit).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Refusal::full(
-                "busy",
-                format!("too many {} at the same time; try again later", self.name),
-            )),
+        if let Ok(Ok(permit)) = tokio::time::timeout(TIMEOUT, permit).await {
+            self.admitted.fetch_add(1, Ordering::Relaxed);
+            return Ok(permit);
         }
+
+        // While transfers take turns, the member is only busy.
+        if self.admitted.load(Ordering::Relaxed) == admitted_before {
+            self.limits.reached(
+                self.name,
+                &format!("its memory for {} is used up, and it refuses further ones", self.name),
+                "End the transfers of slow clients, or increase the memory in spec.resources.",
+            );
+        }
+        Err(Refusal::full("busy", format!("too many {} at the same time; try again later", self.name)))
     }
 }
 
@@ -149,7 +161,7 @@ mod tests {
     /// The figures of the sizing table.
     #[tokio::test]
     async fn each_kind_of_transfer_gets_its_share_while_the_others_are_used_up() {
-        let (memory, counts) = (Memory::new(512 << 20), Counts::default());
+        let (memory, counts) = (Memory::new(512 << 20, &Limits::default()), Counts::default());
         let all = |take: &dyn Fn() -> Option<Result<OwnedSemaphorePermit, Refusal>>| {
             std::iter::from_fn(take).map(Result::unwrap).collect::<Vec<_>>()
         };

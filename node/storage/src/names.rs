@@ -104,9 +104,16 @@ impl NamingClient {
         // A message that has only a `oneof` is encoded like that field.
         let mut encoded = Vec::with_capacity(command.encoded_len());
         command.encode(&mut encoded);
-        let answer =
-            self.0.execute(GROUP, encoded.into(), None, timeout).await.map_err(NamingError::Failed)?;
-        read(answer)
+        let answer = self.0.execute(GROUP, encoded.into(), None, timeout).await;
+        self.record(&answer, "writes to the naming service");
+        read(answer.map_err(NamingError::Failed)?)
+    }
+
+    /// Background work also uses the naming service, so a failure counts only while a client is being served.
+    fn record(&self, answer: &Result<Bytes, Failure>, scope: &str) {
+        if answer.is_ok() || !self.0.is_quiet(Duration::ZERO) {
+            self.0.record_outcome(answer.as_ref().err().copied(), || scope);
+        }
     }
 
     /// Repeats the command only if it was certainly not applied. Otherwise the file may have been listed and deleted since,
@@ -128,10 +135,11 @@ impl NamingClient {
         let query = Query { kind: Some(query) }.encode_to_vec().into();
         let answer = self.0.query(GROUP, query, TIMEOUT).await.map_err(|failure| match failure {
             // A query changes nothing, so it can always be repeated.
-            Failure::Unknown => NamingError::Failed(Failure::Unavailable),
-            other => NamingError::Failed(other),
-        })?;
-        read(answer)
+            Failure::Unknown => Failure::Unavailable,
+            other => other,
+        });
+        self.record(&answer, "reads from the naming service");
+        read(answer.map_err(NamingError::Failed)?)
     }
 
     pub(crate) async fn file(&self, key: Uuid) -> Result<Option<File>, NamingError> {

@@ -71,8 +71,10 @@ pub(crate) struct Opened {
 impl Storage {
     pub(crate) fn new(settings: Settings, shell: Shell, opened: Opened) -> Arc<Self> {
         let Opened { view, store, journal, peers, members_port, s3_port } = opened;
+        store.reporter().report_to(shell.findings().clone());
+
         Arc::new(Self {
-            memory: Memory::new(settings.memory_bytes),
+            memory: Memory::new(settings.memory_bytes, shell.limits()),
             backup: backup::State::new(settings.memory_bytes),
             settings,
             blocks_port: members_port.port(),

@@ -49,6 +49,7 @@ async fn acknowledged_files_can_be_read_through_every_member_after_crashes() {
         cluster.start_member(killed);
         cluster.all_ready().await;
     }
+    cluster.assert_no_findings().await;
     stop.store(true, Ordering::SeqCst);
     let mut stored = Vec::new();
     for writer in storing {

@@ -35,21 +35,22 @@ impl Incoming {
             writer.write(&chunk)?;
             Ok(writer)
         });
-        self.writer = Some(written.await?);
+        self.writer = Some(written.await.inspect_err(|error| self.store.reporter().write_failed(error))?);
         Ok(())
     }
 
     /// The block is durable when this returns.
     pub async fn finish(self) -> Result<Written, BlockError> {
         let Self { store, key, replace, writer, last } = self;
-        blocking(move || {
+        let reporter = store.reporter().clone();
+        let written = blocking(move || {
             let mut writer = writer.map_or_else(|| store.create(key, replace), Ok)?;
             if let Some(last) = last {
                 writer.write(&last)?;
             }
             writer.finish()
-        })
-        .await
+        });
+        written.await.inspect_err(|error| reporter.write_failed(error))
     }
 }
 

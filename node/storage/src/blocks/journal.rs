@@ -71,8 +71,11 @@ fn serve(store: &BlockStore, requests: &mpsc::Receiver<Request>) {
                 let (blocks, answers): (Vec<_>, Vec<_>) =
                     waiting.map(|request| (request.blocks, request.answer)).unzip();
                 let written = Segment::write(&mut open, store, &blocks.concat());
-                // Nothing may follow an incomplete record.
-                has_failed = written.is_err();
+                if let Err(error) = &written {
+                    store.reporter().write_failed(error);
+                    // Nothing may follow an incomplete record.
+                    has_failed = true;
+                }
                 for answer in answers {
                     let _ = answer.send(written.as_ref().copied().map_err(BlockError::duplicate));
                 }
@@ -134,6 +137,7 @@ impl Segment {
         if let Err(error) = store.sync(&self.keys).and_then(|()| fs::remove_file(&self.path))
             && error.kind() != io::ErrorKind::NotFound
         {
+            store.reporter().failed(&error);
             tracing::warn!(%error, "cannot sync small blocks; keeping their journal until the next start");
         }
     }

@@ -11,6 +11,7 @@ mod chunks;
 mod digests;
 mod incoming;
 mod journal;
+mod reporter;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::batch::SmallBlock;
 use super::block::FORMAT_MARK;
 use super::journal::unless_missing;
+use super::reporter::Reporter;
 use super::{Block, BlockError, CHUNK_BYTES, Digests};
 use crate::usage::Usage;
 
@@ -44,6 +45,7 @@ pub struct BlockStore {
     records_bytes: Arc<AtomicU64>,
     /// Chunks that are being written, which the free space may not show yet.
     writing_bytes: Arc<AtomicU64>,
+    reporter: Reporter,
 }
 
 /// A block that is durable.
@@ -76,7 +78,12 @@ impl BlockStore {
             reserve_bytes,
             records_bytes: Arc::default(),
             writing_bytes: Arc::default(),
+            reporter: Reporter::default(),
         })
+    }
+
+    pub(crate) fn reporter(&self) -> &Reporter {
+        &self.reporter
     }
 
     /// Sets the part of the reserve that grows with the number of files.
@@ -125,7 +132,8 @@ impl BlockStore {
     }
 
     pub fn read(&self, key: Uuid) -> Result<Block, BlockError> {
-        Block::open(File::open(self.path(key)).map_err(BlockError::io("open"))?)
+        let block = File::open(self.path(key)).map_err(BlockError::io("open")).and_then(Block::open);
+        block.inspect_err(|error| self.reporter.read_failed(error))
     }
 
     /// Like [`Self::read`], but for async threads.
@@ -177,7 +185,10 @@ impl BlockStore {
     /// Succeeds if there is no such block. After a power failure the block may exist again; the sweep deletes it then.
     pub fn remove(&self, key: Uuid) -> Result<(), BlockError> {
         match fs::remove_file(self.path(key)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(BlockError::io("remove")(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                self.reporter.failed(&error);
+                Err(BlockError::io("remove")(error))
+            }
             _ => Ok(()),
         }
     }

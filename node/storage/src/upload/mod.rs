@@ -28,6 +28,8 @@ use crate::storage::Storage;
 
 /// Less is hashed on the async thread, because handing it over would cost more.
 const HASHED_IN_PLACE_BYTES: usize = 16 << 10;
+/// The name of these requests in a finding.
+const SCOPE: &str = "uploads";
 
 /// The checksums that a protocol needs.
 pub(crate) trait Hasher: Send + 'static {
@@ -164,6 +166,8 @@ impl Received {
         let Self { mut copies, rest, written } = self;
         let committing = tokio::spawn(async move {
             let held = copies.complete(rest, written).await?;
+            copies.storage.shell.findings().request_succeeded(|| SCOPE);
+
             let Written { size_bytes, digest } = written;
             let file = File {
                 key: copies.key,
@@ -272,7 +276,13 @@ impl Copies {
              ({why})",
             majority(copies)
         );
-        if full > 0 { disk_full(&message) } else { Refusal::unavailable("too_few_copies", message) }
+        if full > 0 {
+            return disk_full(&message);
+        }
+
+        let refusal = Refusal::unavailable("too_few_copies", message);
+        self.storage.shell.findings().request_failed(SCOPE, &refusal.detail().code);
+        refusal
     }
 
     async fn remove_all(&self) {
