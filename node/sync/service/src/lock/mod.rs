@@ -40,3 +40,4 @@ pub use message::{
 };
 pub use snapshot::Snapshot;
 pub use table::{Answers, Table};
+pub(crate) use table::{CLAIMS_MAX, WAITS_PER_RESOURCE_MAX};

@@ -18,10 +18,10 @@ use super::resource::{Resource, Wait};
 /// Length of the name of a resource or an owner.
 pub(super) const NAME_BYTES_MAX: usize = 512;
 /// Waiting requests of one resource.
-pub(super) const WAITS_PER_RESOURCE_MAX: usize = 1024;
+pub(crate) const WAITS_PER_RESOURCE_MAX: usize = 1024;
 /// Grants and waits of a partition together. Limits the number of resources too, since one without holders and waiters
 /// is dropped.
-pub(super) const CLAIMS_MAX: usize = 65_536;
+pub(crate) const CLAIMS_MAX: usize = 65_536;
 const REQUEST_BYTES_MAX: usize = 64;
 
 /// The memory of a grant or a wait with the longest names, and its own resource and owner.

@@ -13,9 +13,9 @@ use quartet_client::lock::{
     Acquire, Grant, Holder, LIST_MAX, LockStatus, Locks, Mode, NAME_BYTES_MAX, OwnerReleased, Release,
     Released, Renew, TTL_MS_MAX, WAIT_MS_MAX, Waiter,
 };
-use quartet_member::Keyed;
+use quartet_member::{Keyed, Shell};
 use quartet_replica::GroupId;
-use quartet_replica::wire::Key;
+use quartet_replica::wire::{Failure, Key};
 use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
 
@@ -24,7 +24,7 @@ use super::request::{Page, sized, within};
 use super::transit::http::Turn;
 use super::waiting::WaitGuard;
 use super::{Service, ServiceState};
-use crate::lock::{self, answer, command};
+use crate::lock::{self, CLAIMS_MAX, WAITS_PER_RESOURCE_MAX, answer, command};
 use crate::partition;
 
 pub(super) fn routes() -> Router<Arc<Service>> {
@@ -92,7 +92,29 @@ async fn acquire(
         WaitGuard::new(&service, group, cancel, timeout).watch(request, keyed).await
     };
     service.metrics.acquired(&answer);
+    record_limits(&service.replicated.shell, &answer);
     grant(resource, owner, answer?)
+}
+
+/// The locks of one client can leave no room for those of the others.
+fn record_limits(shell: &Shell, answer: &Result<answer::Kind, NotExecuted>) {
+    const SCOPE: &str = "requests for locks";
+
+    match answer {
+        Ok(answer::Kind::Full(_)) => shell.limits().reached(
+            "locks",
+            &format!(
+                "it refuses locks, because {WAITS_PER_RESOURCE_MAX} requests wait for one resource, \
+                 or a partition has {CLAIMS_MAX} locks and waiting requests"
+            ),
+            "Release the locks that are not needed, or let fewer clients wait. GET /locks lists them.",
+        ),
+        Ok(_) => shell.findings().request_succeeded(|| SCOPE),
+        Err(NotExecuted::Failed(full @ Failure::NoSpace)) => {
+            shell.findings().request_failed(SCOPE, &quartet_member::refusal(*full).detail().code);
+        }
+        Err(_) => {}
+    }
 }
 
 async fn renew(
@@ -158,7 +180,7 @@ async fn release_owner(
         None => Ok(Json(sum)),
         // Some partitions have released locks, so the error must not say that nothing was applied.
         Some(NotExecuted::Failed(_)) if sum != OwnerReleased::default() => {
-            Err(NotExecuted::Failed(quartet_replica::wire::Failure::Unknown).into())
+            Err(NotExecuted::Failed(Failure::Unknown).into())
         }
         Some(why) => Err(why.into()),
     }

@@ -29,6 +29,23 @@ fn is_urgent(command: &command::Kind) -> bool {
     }
 }
 
+/// Requests that fail together, whatever their protocol.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    Reads(u32),
+    Writes(u32),
+}
+
+impl Scope {
+    /// Tells the member's findings how a request has ended.
+    pub(super) fn record(self, shell: &Shell, failure: Option<Failure>) {
+        shell.record_outcome(failure, || match self {
+            Self::Reads(partition) => format!("reads from partition {partition}"),
+            Self::Writes(partition) => format!("writes to partition {partition}"),
+        });
+    }
+}
+
 /// Access to the replicated partitions through this member.
 #[derive(Clone)]
 pub(super) struct Replicated {
@@ -66,8 +83,20 @@ impl Replicated {
         if let Some(key) = &key {
             self.reserve(key, group, Reserve { urgent: is_urgent(&command) }).await?;
         }
-        let answer = self.shell.execute(group, encode(command), key, timeout).await;
+        let answer = self.send(group, command, key, timeout).await;
         read(&answer.map_err(NotExecuted::Failed)?)
+    }
+
+    async fn send(
+        &self,
+        group: GroupId,
+        command: command::Kind,
+        key: Option<Key>,
+        timeout: Duration,
+    ) -> Result<Bytes, Failure> {
+        let answer = self.shell.execute(group, encode(command), key, timeout).await;
+        Scope::Writes(group.0.into()).record(&self.shell, answer.as_ref().err().copied());
+        answer
     }
 
     async fn reserve(&self, key: &Key, group: GroupId, reserve: Reserve) -> Result<(), NotExecuted> {
@@ -77,8 +106,7 @@ impl Replicated {
     /// Binds the key to this request, in the key's own partition.
     pub(super) async fn claim(&self, key: &Key, reserve: Reserve) -> Result<(), NotExecuted> {
         let home = self.group_of(&key.name)?;
-        let reserve = encode(command::Kind::Reserve(reserve));
-        let reserved = self.shell.execute(home, reserve, Some(key.clone()), TIMEOUT).await;
+        let reserved = self.send(home, command::Kind::Reserve(reserve), Some(key.clone()), TIMEOUT).await;
         reserved.map(|_| ()).map_err(|failure| match failure {
             // The request itself has not been sent.
             Failure::Unknown => NotExecuted::Failed(Failure::Unavailable),
@@ -94,10 +122,11 @@ impl Replicated {
         let query = Query { kind: Some(query) }.encode_to_vec().into();
         // A read changes nothing, so its outcome is never unknown.
         let answer = self.shell.query(group, query, TIMEOUT).await.map_err(|failure| match failure {
-            Failure::Unknown => NotExecuted::Failed(Failure::Unavailable),
-            other => NotExecuted::Failed(other),
-        })?;
-        read(&answer)
+            Failure::Unknown => Failure::Unavailable,
+            other => other,
+        });
+        Scope::Reads(group.0.into()).record(&self.shell, answer.as_ref().err().copied());
+        read(&answer.map_err(NotExecuted::Failed)?)
     }
 }
 

@@ -80,10 +80,12 @@ use quartet_client::partition_of;
 use quartet_member::{Shell, Standings};
 use quartet_raft::MemberId;
 use quartet_redis::declared::{DeclaredKeys, Durability};
+use quartet_replica::wire;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
 use crate::partition::{Gauges, STRUCTURE_LEVEL};
+use crate::service::replicated::Scope;
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
 use room::DurableRoom;
@@ -158,7 +160,7 @@ struct State {
 /// A request that the cache has taken.
 enum Submitted {
     Done(Outcome),
-    Waits(oneshot::Receiver<Outcome>),
+    Waits(oneshot::Receiver<Outcome>, Scope),
 }
 
 impl Runtime {
@@ -262,8 +264,12 @@ impl Runtime {
         for request in submitted {
             let outcome = match request {
                 Submitted::Done(outcome) => outcome,
-                // The sender is dropped if the member's data was reset.
-                Submitted::Waits(receiver) => receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown)),
+                Submitted::Waits(receiver, scope) => {
+                    // The sender is dropped if the member's data was reset.
+                    let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown));
+                    scope.record(&self.0.shell, failure_of_cluster(&outcome));
+                    outcome
+                }
             };
             outcomes.push(outcome);
         }
@@ -323,6 +329,9 @@ impl Runtime {
 impl State {
     fn submit(&mut self, now: Duration, request: Request<'_>) -> Submitted {
         let Request { partition, key, access } = request;
+        let is_read = matches!(access, Access::Read(_));
+        let scope = if is_read { Scope::Reads(partition) } else { Scope::Writes(partition) };
+
         let cache = &mut self.cache;
         let response = match access {
             Access::Read(bytes_max) => cache.get_up_to(now, partition, key, Some(bytes_max as u64), TIMEOUT),
@@ -341,7 +350,7 @@ impl State {
             Response::Waits(id) => {
                 let (sender, receiver) = oneshot::channel();
                 self.waiting.insert(id, sender);
-                Submitted::Waits(receiver)
+                Submitted::Waits(receiver, scope)
             }
         }
     }
@@ -350,6 +359,15 @@ impl State {
 impl Inner {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// None for any answer of the key's home, even a refusal.
+fn failure_of_cluster(outcome: &Outcome) -> Option<wire::Failure> {
+    match outcome {
+        Outcome::Failed(Failure::Unavailable) => Some(wire::Failure::Unavailable),
+        Outcome::Failed(Failure::Unknown) => Some(wire::Failure::Unknown),
+        _ => None,
     }
 }
 

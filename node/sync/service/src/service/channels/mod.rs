@@ -21,6 +21,7 @@ use quartet_raft::MemberId;
 use quartet_redis::command::Step;
 use quartet_redis::{List, Reply};
 use quartet_replica::GroupId;
+use quartet_replica::wire::Failure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,16 +95,25 @@ impl Channels {
                     match timeout(LISTEN_EVERY, &mut call.answer).await {
                         Ok(Ok(answer)) => break answer,
                         Err(_) if !is_last_wait => {}
-                        _ => return Err(Reply::unknown()),
+                        _ => {
+                            self.record(Some(Failure::Unknown));
+                            return Err(Reply::unknown());
+                        }
                     }
                 };
                 if let Some(replies) = answer {
+                    self.record(None);
                     return Ok(replies.into_replies());
                 }
             }
             sleep(RETRY_AFTER).await;
         }
+        self.record(Some(Failure::Unavailable));
         Err(unavailable())
+    }
+
+    fn record(&self, failure: Option<Failure>) {
+        self.shell.record_outcome(failure, || "commands for channels");
     }
 
     /// Keeps this member listening while it has subscribers.

@@ -37,6 +37,14 @@ pub(in crate::service) async fn receive(
         failed => failed,
     };
     service.metrics.consumed(&answer);
+    // Unlike a publisher, a consumer is never refused because its queue is full.
+    if let Ok(reply::Kind::Full(_)) = &answer {
+        service.replicated.shell.limits().reached(
+            "queues",
+            "it refuses consumers, because a partition has reached its limit of queues or of waiting consumers",
+            "Empty the queues that are no longer used, or let fewer consumers wait. GET /queues lists them.",
+        );
+    }
     if let Ok(reply::Kind::Delivered(delivered)) = &answer {
         service.transit.queues.delivered(&asked.queue, delivered.messages.len());
     }

@@ -76,6 +76,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use quartet_redis::purpose::FilledFamilies;
 use quartet_security::Security;
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -86,6 +87,7 @@ pub(super) use session::unknown_subcommand;
 
 const CONNECTIONS_MAX: u64 = 10_000;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -127,18 +129,29 @@ impl Service {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = usize::try_from(CONNECTIONS_MAX.min(files / 4)).unwrap_or(0);
 
+        let limits = self.replicated.shell.limits();
+        let cause =
+            format!("it has reached its limit of {connections_max} Redis clients, and refuses further ones");
+        let remedy = "Close the connections that clients do not need. The limit cannot be set in the spec.";
+
         let mut connections = JoinSet::new();
         let mut id = 0;
         loop {
             self.redis.connected.store(connections.len(), Ordering::Relaxed);
+            let is_full = connections.len() >= connections_max;
+            if is_full {
+                limits.reached("Redis clients", &cause, remedy);
+            }
+
             let accepted = tokio::select! {
                 biased;
                 Some(_) = connections.join_next() => continue,
+                () = tokio::time::sleep(CHECK_INTERVAL), if is_full => continue,
                 accepted = listener.accept() => accepted,
             };
 
             match accepted {
-                Ok((stream, _)) if connections.len() >= connections_max => connection::refuse(stream),
+                Ok((stream, _)) if is_full => connection::refuse(stream),
                 Ok((stream, _)) => {
                     id += 1;
                     connections.spawn(connection::serve(Arc::clone(self), security.clone(), stream, id));
@@ -146,6 +159,9 @@ impl Service {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections of Redis clients");
+                    if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) {
+                        limits.out_of_files();
+                    }
                     tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
                 }
             }
