@@ -114,6 +114,9 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
             .map(|ordinal| {
                 let report = seen.report(*ordinal);
                 let name = names::member(&name, *ordinal);
+                // A server that does not run reports the position 0, so its lag would be all WAL that was ever written.
+                let positioned =
+                    report.filter(|known| role(report) != InstanceRole::Down && known.received != Lsn(0));
                 let written = recorded(*ordinal).and_then(|instance| instance.volume_used_percent);
                 InstanceStatus {
                     name,
@@ -123,10 +126,10 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
                     role: role(report),
                     received_lsn: report.map(|report| report.received.to_string()),
                     replayed_lsn: report.map(|report| report.replayed.to_string()),
-                    lag_bytes: report
+                    lag_bytes: positioned
                         .zip(primary)
                         .map(|(report, primary)| lag(report.received, primary.received)),
-                    replay_lag_bytes: report.zip(primary).map(|(report, primary)| {
+                    replay_lag_bytes: positioned.zip(primary).map(|(report, primary)| {
                         if report.ordinal == primary.ordinal {
                             0
                         } else {

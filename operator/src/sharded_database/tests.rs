@@ -295,6 +295,18 @@ fn a_healthy_resource_is_ready_and_needs_no_steps() {
 }
 
 #[test]
+fn an_instance_without_a_position_has_no_lag() {
+    let (store, mut seen) = running();
+    for (state, lsn) in
+        [(InstanceState::Stopped, 0), (InstanceState::Stopping, 90), (InstanceState::Cloning, 0)]
+    {
+        seen.shards[0].reports.insert(0, instance(0, state, lsn));
+        let shown = &status(&store, &seen, 100).shards[0].instances[0];
+        assert_eq!((shown.lag_bytes, shown.replay_lag_bytes), (None, None), "{state:?}");
+    }
+}
+
+#[test]
 fn a_new_template_restarts_one_instance_at_a_time_and_the_primary_last() {
     let (store, mut seen) = running();
     let deleted = |seen: &Observed| -> Vec<String> {
