@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quartet_client::admin::AdminClient;
+use quartet_client::admin::{AdminClient, MemberClient};
 use quartet_client::database::{Drain, InstanceClient, InstanceReport};
 use quartet_client::journal::{JournalReport, LongTask, TaskProgress};
 use quartet_security::{Mode, State};
@@ -76,9 +76,12 @@ impl Instance {
         !ids.is_empty()
     }
 
+    pub(crate) fn member(&self) -> MemberClient {
+        AdminClient::new(Duration::from_secs(5)).unwrap().member(loopback(self.admin), TOKEN)
+    }
+
     fn admin(&self) -> InstanceClient {
-        let client = AdminClient::new(Duration::from_secs(5)).unwrap();
-        InstanceClient::new(client.member(loopback(self.admin), TOKEN))
+        InstanceClient::new(self.member())
     }
 
     /// None if the manager does not answer.
@@ -88,12 +91,11 @@ impl Instance {
 
     /// None if the manager does not answer.
     pub(crate) async fn contents(&self) -> Option<quartet_client::moves::Contents> {
-        let client = AdminClient::new(Duration::from_secs(5)).unwrap();
-        client.member(loopback(self.admin), TOKEN).contents().await.ok()
+        self.member().contents().await.ok()
     }
 
     pub(crate) async fn journal(&self) -> JournalReport {
-        let member = AdminClient::new(Duration::from_secs(5)).unwrap().member(loopback(self.admin), TOKEN);
+        let member = self.member();
         until("the manager answers", async || member.journal().await.ok()).await
     }
 

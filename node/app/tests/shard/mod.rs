@@ -73,6 +73,7 @@ async fn a_killed_primary_is_replaced_without_losing_rows() {
     let acknowledged = writer.stop().await;
     let rows = cluster.rows(0, old).await;
     nothing_is_lost(&acknowledged, &rows);
+    findings::assert_none(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,6 +112,7 @@ async fn a_paused_manager_loses_its_lease() {
     cluster.streaming().await;
     writer.stop().await;
     assert_eq!(cluster.rows(0, 0).await, cluster.rows(0, 1).await);
+    findings::assert_none(&cluster).await;
 }
 
 #[cfg(feature = "long")]

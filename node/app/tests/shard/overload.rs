@@ -39,6 +39,7 @@ async fn statistics_show_a_blocked_session_and_a_router_reports_a_primary_that_i
     holder.batch_execute("BEGIN; LOCK data").await.unwrap();
     tokio::spawn(async move { waiter.batch_execute("TABLE data").await });
     let instance = &mut cluster.shards[0][0];
+    instance.superuser().await.unwrap().batch_execute("CHECKPOINT").await.unwrap();
     for name in [
         "postgres_lock_waits",
         "postgres_longest_lock_wait_seconds",
@@ -48,6 +49,8 @@ async fn statistics_show_a_blocked_session_and_a_router_reports_a_primary_that_i
         r#"postgres_connections{database="app",state="idle_in_transaction"}"#,
         r#"postgres_transactions_total{database="app",result="commit"}"#,
         r#"postgres_database_size_bytes{database="app"}"#,
+        r#"postgres_checkpoints_total{trigger="requested"}"#,
+        r#"postgres_checkpoint_seconds_total{phase="write"}"#,
     ] {
         until_true(name, async || instance.metric(name).await > Some(0.0)).await;
     }

@@ -87,6 +87,11 @@ impl Setup {
         }
     }
 
+    async fn primary_has_counted(&self, metric: &str) {
+        let primary = &self.cluster.shards[0][self.cluster.primary(0).await];
+        until(metric, async || primary.metric(metric).await.filter(|count| *count > 0.0)).await;
+    }
+
     fn stop_bucket(&self) {
         self.bucket.rules().always = Some((String::new(), Fault::Unavailable));
     }
@@ -127,10 +132,12 @@ async fn it_continues_after_several_switchovers_during_an_outage_of_the_bucket()
             setup.cluster.streaming().await;
         }
         setup.write(0).await;
+        setup.primary_has_counted("postgres_wal_archive_failures_total").await;
         assert_eq!(setup.start_bucket().await, None, "after {switchovers} switchovers");
     }
 
     next_point(&setup.cluster).await;
+    setup.primary_has_counted("postgres_wal_archived_total").await;
     assert_eq!(setup.restored_rows().await, setup.written);
 }
 
