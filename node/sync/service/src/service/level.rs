@@ -16,6 +16,8 @@ use crate::partition::{LATER_LEVEL_VERSIONS, LEVEL, LEVEL_VERSIONS, command};
 
 /// Longest delay between the upgrade of the last member and the first use of new commands.
 const POLL: Duration = Duration::from_millis(200);
+/// How long a member that has joined a cluster without queues delays its readiness.
+const QUEUES_WAIT: Duration = Duration::from_secs(10);
 /// The first wire version that knows [`quartet_queue::Withheld`].
 const WITHHELD_VERSION: u16 = 6;
 /// The first wire version that hands over cached values, reads bundled messages of the cache, and has channels.
@@ -57,6 +59,25 @@ impl Service {
                 }
             }
         }
+    }
+
+    /// A new cluster gets its queues a moment after its first election, and only while all members are connected. If it
+    /// were ready before, the loss of a member could leave it ready, but without queues until that member returns.
+    ///
+    /// The wait has a limit, because a cluster with a member of the first version gets no queues before its upgrade ends.
+    pub(super) async fn await_queues(&self) {
+        self.awaits_queues.store(true, Ordering::Relaxed);
+        while self.replicated.shell.groups().is_none() {
+            tokio::time::sleep(POLL).await;
+        }
+
+        tokio::time::sleep(QUEUES_WAIT).await;
+        self.awaits_queues.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_awaiting_queues(&self) -> bool {
+        let partitions = self.replicated.shell.groups().unwrap_or_default();
+        self.awaits_queues.load(Ordering::Relaxed) && (0..partitions).any(|id| self.level(id) == 0)
     }
 
     fn are_levels_raised(&self) -> bool {

@@ -20,6 +20,7 @@ mod transit;
 mod waiting;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use async_trait::async_trait;
 use axum::Router;
@@ -64,6 +65,8 @@ pub struct Service {
     channels: Arc<channels::Channels>,
     redis: redis::Clients,
     transit: Arc<Transit>,
+    /// See [`Self::await_queues`].
+    awaits_queues: AtomicBool,
 }
 
 /// How handlers receive the service.
@@ -98,6 +101,7 @@ impl Service {
             channels,
             redis,
             transit,
+            awaits_queues: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&service);
         service.replicated.shell.hear(Box::new(move |from, body| match (weak.upgrade(), &*body) {
@@ -168,6 +172,14 @@ impl Role for Service {
         report.message = report.message.take().or_else(|| self.cache.warning());
     }
 
+    async fn ready(&self, shell: &Shell) -> Result<(), String> {
+        shell.serves_and_votes(self.group_word()).await?;
+        if self.is_awaiting_queues() {
+            return Err("the partitions do not have queues yet".into());
+        }
+        Ok(())
+    }
+
     fn is_handing_over(&self) -> bool {
         self.cache.is_handing_over()
     }
@@ -178,6 +190,7 @@ impl Role for Service {
             self.channels.work(),
             self.end_deadlocks(),
             self.raise_levels(),
+            self.await_queues(),
             self.allow_withholding(),
             self.cache.follow_capacity(),
             self.cache.apply_declarations(),

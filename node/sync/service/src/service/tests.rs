@@ -370,6 +370,22 @@ async fn replica_failures_report_whether_the_command_was_applied() {
     assert_eq!((status, &answer["error"]["code"]), (503, &json!("not_ready")));
 }
 
+#[tokio::test]
+async fn a_new_cluster_is_ready_only_when_it_has_queues() {
+    let bench = Bench::new();
+    bench.work();
+    bench.until(|bench| bench.service.is_awaiting_queues()).await;
+    assert_eq!(bench.ask("GET", "/readyz", "").await.0, 503);
+
+    let ready = async {
+        while bench.ask("GET", "/readyz", "").await.0 != 200 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_mins(1), ready).await.unwrap();
+    assert_eq!(bench.post("/queue/publish", json!({"queue": "jobs", "body": "x"})).await.0, 200);
+}
+
 /// While this member is ready, Kubernetes may stop another one.
 #[tokio::test]
 async fn a_learner_serves_requests_but_is_not_ready() {
