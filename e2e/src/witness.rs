@@ -166,11 +166,10 @@ fn is_healthy(status: &CommonStatus) -> bool {
     has("Ready", "True") && has("Degraded", "False")
 }
 
-/// A finding is the reason of Degraded, or is named in its message after another problem.
 fn finding(status: &CommonStatus) -> Option<String> {
     let degraded = status.condition("Degraded").ok()?;
-    let text = format!("{}: {}", degraded.reason, degraded.message);
-    FindingKind::ALL.iter().any(|kind| text.contains(kind.as_str())).then_some(text)
+    let is_finding = FindingKind::ALL.iter().any(|kind| degraded.reason == kind.as_str());
+    is_finding.then(|| format!("{}: {}", degraded.reason, degraded.message))
 }
 
 /// The records are valid even if a client has panicked.
