@@ -23,7 +23,8 @@ use crate::Role;
 /// Half a millisecond to 16 s: from one fsync on a good disk to an election and a retry.
 const SECONDS: [f64; 16] =
     [0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 4.0, 8.0, 16.0];
-const STATUS_CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
+/// 429 has its own class, because it means that the cluster is full, and not that the client has made a mistake.
+const STATUS_CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "429", "5xx"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfOperation {
@@ -35,7 +36,7 @@ struct OfOperation {
 pub(crate) struct Metrics {
     request_seconds: Family<OfOperation, Histogram>,
     /// In the order of [`STATUS_CLASSES`].
-    responses: [Counter; 4],
+    responses: [Counter; 5],
 }
 
 impl Metrics {
@@ -51,8 +52,15 @@ impl Metrics {
     }
 
     pub(crate) fn answered(&self, status: StatusCode) {
-        let class = usize::from(status.as_u16() / 100).clamp(2, 5);
-        self.responses[class - 2].inc();
+        let [successes, redirects, mistakes, refusals, failures] = &self.responses;
+        let responses = match status.as_u16() {
+            ..300 => successes,
+            300..400 => redirects,
+            429 => refusals,
+            500.. => failures,
+            _ => mistakes,
+        };
+        responses.inc();
     }
 
     /// Adds the other metrics to those in `now`.
