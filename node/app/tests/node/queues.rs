@@ -134,4 +134,5 @@ async fn members_stay_within_their_memory_while_they_fill_restart_and_catch_up()
     once(&last, async |client| client.publish(&batch).await).await.unwrap();
     peaks.extend((0..MEMBERS).map(|member| cluster.members[member].memory_bytes("VmHWM")));
     assert!(peaks.iter().all(|peak| *peak <= MEMORY_LIMIT_BYTES), "{peaks:?}");
+    cluster.assert_no_findings().await;
 }

@@ -191,6 +191,24 @@ impl Cluster {
         reports
     }
 
+    /// The reasons of the member's findings, from its metrics.
+    pub async fn raised(&self, member: usize) -> Vec<String> {
+        let request = quartet_client::http().build().unwrap().get(format!("{}/metrics", self.url(member)));
+        let answer = until("the member answers", async || request.try_clone()?.send().await.ok()).await;
+        let metrics = answer.text().await.unwrap();
+
+        let series = metrics.lines().filter_map(|line| line.strip_prefix("member_finding{reason=\""));
+        let values: Vec<_> = series.filter_map(|line| line.split_once("\"} ")).collect();
+        assert!(!values.is_empty(), "the metric is missing");
+        values.into_iter().filter(|(_, value)| *value != "0").map(|(reason, _)| reason.to_owned()).collect()
+    }
+
+    pub async fn assert_no_findings(&self) {
+        for member in 0..self.count() {
+            assert_eq!(self.raised(member).await, [""; 0], "the findings of member {member}");
+        }
+    }
+
     pub fn peer(&self, &MemberReport { ordinal, incarnation, .. }: &MemberReport) -> Address {
         let address = loopback(self.raft[usize::from(ordinal)]).to_string();
         Address { peer: Peer { ordinal, incarnation }, address }
