@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quartet_test_support::{Cluster, WAIT_TIMEOUT, within};
+use reqwest::RequestBuilder;
 use serde_json::Value;
 
 use prometheus::{NAMESPACE, Prometheus, RESOURCE, STRANGER};
@@ -158,9 +159,9 @@ fn legend(format: &str, labels: &BTreeMap<String, String>) -> String {
     format.split("{{").map(fill).collect::<String>().trim().to_owned()
 }
 
-/// Kills two of three members, and then sends three requests that must fail.
-async fn lose_the_quorum(cluster: &mut Cluster, dashboard: &Dashboard, request: reqwest::RequestBuilder) {
-    dashboard.counts("Errors", &[("errors", 0)]).await;
+/// Kills two of three members, and then sends three requests that must fail. `errors`: those until now.
+async fn lose_the_quorum(cluster: &mut Cluster, dashboard: &Dashboard, request: RequestBuilder, errors: u32) {
+    dashboard.counts("Errors", &[("errors", errors)]).await;
     dashboard.shows("Members up", &[("up", 3.0)]).await;
 
     cluster.kill(1);
@@ -171,6 +172,6 @@ async fn lose_the_quorum(cluster: &mut Cluster, dashboard: &Dashboard, request: 
         assert!(status.is_server_error(), "{status}");
     }
 
-    dashboard.counts("Errors", &[("errors", 3)]).await;
+    dashboard.counts("Errors", &[("errors", errors + 3)]).await;
     dashboard.shows("Members up", &[("up", 1.0), ("down", 2.0)]).await;
 }

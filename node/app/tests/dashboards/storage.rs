@@ -30,5 +30,5 @@ async fn it_shows_the_load() {
     dashboard.is_plausible(&["Lag of the copy in MySQL"]).await;
 
     let upload = http.post(format!("{}/files?filename=late", cluster.url(0))).body("a");
-    lose_the_quorum(&mut cluster, &dashboard, upload).await;
+    lose_the_quorum(&mut cluster, &dashboard, upload, 0).await;
 }

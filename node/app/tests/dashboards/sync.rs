@@ -12,7 +12,8 @@ const LONG_MS: u64 = 600_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_shows_the_load() {
-    let mut cluster = Cluster::start(&["sync", "--partitions=2", "--queue-max-deliveries=1"]).await;
+    let role = ["sync", "--partitions=2", "--queue-max-deliveries=1", "--queue-max-bytes=1Mi"];
+    let mut cluster = Cluster::start(&role).await;
     let mut dashboard = Dashboard::of_cluster("synccluster", &cluster).await;
     dashboard.shows_no_load("Requests", "HTTP and SQS").await;
     dashboard.shows_no_load("Requests", "Redis").await;
@@ -42,8 +43,13 @@ async fn it_shows_the_load() {
     dashboard.shows("Faults that members report", &[("none", 0.0)]).await;
     dashboard.is_plausible(&[]).await;
 
-    let publish = quartet_client::http().build().unwrap().post(format!("{}/queue/publish", cluster.url(0)));
-    lose_the_quorum(&mut cluster, &dashboard, publish.json(&json!({"queue": "jobs", "body": "a"}))).await;
+    // Only one of these messages fits.
+    let large = json!({"queue": "jobs", "body": "a".repeat(600_000)});
+    post(&cluster, "queue/publish", large.clone()).await;
+    assert_eq!(request(&cluster, "queue/publish").json(&large).send().await.unwrap().status(), 429);
+
+    let publish = request(&cluster, "queue/publish").json(&json!({"queue": "jobs", "body": "a"}));
+    lose_the_quorum(&mut cluster, &dashboard, publish, 1).await;
 }
 
 /// 12 requests. `jobs` then has 5 ready messages and 2 in flight, and `mail` has 1 ready message and a dead letter.
@@ -73,6 +79,10 @@ async fn use_the_cache(cluster: &Cluster) {
 }
 
 async fn post(cluster: &Cluster, path: &str, body: Value) -> Value {
-    let request = quartet_client::http().build().unwrap().post(format!("{}/{path}", cluster.url(0)));
-    request.json(&body).send().await.unwrap().error_for_status().unwrap().json().await.unwrap()
+    let answer = request(cluster, path).json(&body).send().await.unwrap();
+    answer.error_for_status().unwrap().json().await.unwrap()
+}
+
+fn request(cluster: &Cluster, path: &str) -> reqwest::RequestBuilder {
+    quartet_client::http().build().unwrap().post(format!("{}/{path}", cluster.url(0)))
 }
