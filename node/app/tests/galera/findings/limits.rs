@@ -75,11 +75,11 @@ async fn a_full_proxy_and_settings_that_refuse_writes_are_reported_but_not_the_l
         .user(Some("app"))
         .pass(Some(SPEC.password));
     let mut clients = Vec::new();
-    for _ in 0..10 {
+    for _ in 0..30 {
         clients.push(until("the proxy serves", async || Conn::new(options.clone()).await.ok()).await);
     }
     let waiting = tokio::spawn(Conn::new(options));
-    reported(&cluster, 0, ConnectionsExhausted, "a proxy has reached its limit of 10 connections").await;
+    reported(&cluster, 0, ConnectionsExhausted, "a proxy has reached its limit of 30 connections").await;
     assert!(!waiting.is_finished());
     assert_eq!(cluster.findings(0).await.len(), 1);
     clients.clear();
@@ -136,10 +136,10 @@ async fn prepare(connection: &mut Conn, statements: u32) -> mysql_async::Result<
     Ok(())
 }
 
-/// Starts a proxy whose limit of open files allows ten connections. It listens on all addresses, so it has a network of its
+/// Starts a proxy whose limit of open files allows 30 connections. It listens on all addresses, so it has a network of its
 /// own. Two plain HAProxies connect that network to the member, and to the socket `clients` in the folder.
 fn start_small_proxy(cluster: &Cluster, folder: &Path) -> [Process; 3] {
-    let script = r#"ulimit -n 220 && ip link set lo up && exec "$0" galera-proxy --http=127.0.0.1:1024"#;
+    let script = r#"ulimit -n 260 && ip link set lo up && exec "$0" galera-proxy --http=127.0.0.1:1024"#;
     let mut command = Command::new("unshare");
     command
         .args(["--user", "--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c", script])
@@ -159,7 +159,7 @@ fn start_small_proxy(cluster: &Cluster, folder: &Path) -> [Process; 3] {
         };
         let routes: Vec<String> = routes.iter().enumerate().map(route).collect();
         fs::write(folder.join(name), routes.concat()).unwrap();
-        command.args(["-q", "-n", "100", "-f"]).arg(folder.join(name));
+        command.args(["-q", "-n", "200", "-f"]).arg(folder.join(name));
         Process::spawn(command)
     };
 

@@ -39,6 +39,7 @@ async fn the_member_with_a_locked_table_names_its_holder() {
     let (holder, ..): (u32, String, String, String) = administrator.query_first(show).await.unwrap().unwrap();
     assert_eq!(holder, lock.id());
     administrator.query_drop(format!("{uninstall}; KILL {holder}")).await.unwrap();
+    administrator.disconnect().await.unwrap();
     finish(alter).await.unwrap();
     finish(write).await.unwrap();
     all_clear(&cluster, 1).await;
