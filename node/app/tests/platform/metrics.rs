@@ -1,10 +1,38 @@
 //! The manual lists the metrics that members serve. One with labels appears only after its first use.
+//! The modules check values.
+
+mod counters;
+mod exporter;
+mod queues;
 
 use quartet_test_support::metrics::differences;
 use quartet_test_support::{Cluster, WAIT_TIMEOUT, loopback, until, within};
 use serde_json::json;
 
 use super::database::Store;
+
+/// The answers of these members, as one text.
+async fn scrape(cluster: &Cluster, members: &[usize]) -> String {
+    let http = quartet_client::http().build().unwrap();
+    let mut answers = String::new();
+    for member in members {
+        let answer = http.get(format!("{}/metrics", cluster.url(*member))).send().await.unwrap();
+        answers += &answer.text().await.unwrap();
+    }
+    answers
+}
+
+/// `series`: a name with all its labels, or only a name.
+fn values<'a>(metrics: &'a str, series: &'a str) -> impl Iterator<Item = &'a str> {
+    let rests = metrics.lines().filter_map(move |line| line.strip_prefix(series));
+    rests.filter(|rest| rest.starts_with([' ', '{'])).filter_map(|rest| rest.rsplit(' ').next())
+}
+
+/// The series must exist.
+fn sum(metrics: &str, series: &str) -> u64 {
+    let counts = values(metrics, series).map(|value| value.parse::<u64>().unwrap());
+    counts.reduce(|sum, count| sum + count).unwrap_or_else(|| panic!("{series} is not in\n{metrics}"))
+}
 
 async fn assert_documented(addresses: &[String], sections: &[&str]) {
     let http = quartet_client::http().build().unwrap();
@@ -29,6 +57,7 @@ async fn those_of_a_sync_cluster() {
     for (path, body) in [
         ("lock/acquire", json!({"resource": "a", "owner": "a", "mode": "shared"})),
         ("queue/consume", json!({"queue": "a"})),
+        ("queue/publish", json!({"queue": "a", "body": "a"})),
         ("cache/put", json!({"key": "a", "value": "a"})),
     ] {
         let url = format!("{}/{path}", cluster.url(0));
@@ -55,7 +84,16 @@ async fn those_of_a_sharded_database() {
     let mut store = Store::start().await;
     store.primary_with(2, None).await;
     store.write().await;
-    store.attempt(&store.routers[0], "SELECT FROM missing").await.unwrap_err();
+
+    let url = format!("http://{}:{}/metrics", store.routers[0].ip, store.network.http);
+    let http = quartet_client::http().build().unwrap();
+    let errors = async || {
+        let metrics = http.get(&url).send().await.unwrap().text().await.unwrap();
+        sum(&metrics, r#"router_errors_total{class="22"}"#)
+    };
+    assert_eq!(errors().await, 0);
+    store.attempt(&store.routers[0], "SELECT 1 / 0").await.unwrap_err();
+    assert_eq!(errors().await, 1);
 
     for (pods, sections) in
         [(&store.routers, &["Members with Raft", "Routers"][..]), (&store.instances, &["Instances"][..])]
