@@ -132,7 +132,8 @@ fn serializable_transactions_fail_as_a_whole() {
 #[test]
 fn a_deadlock_across_shards_and_routers_ends_the_younger_transaction() {
     test(async |cluster| {
-        let (older, younger) = (cluster.client().await, cluster.other_client().await);
+        let (older, younger) = (cluster.other_client().await, cluster.client().await);
+        let deadlocks_before = cluster.metric("router_deadlocks_total");
         run(&older, "INSERT INTO data VALUES (1, 'a'), (9, 'a')").await;
         let update = |id| format!("UPDATE data SET value = 'b' WHERE id = {id}");
         run(&older, &format!("BEGIN; {}", update(1))).await;
@@ -142,6 +143,7 @@ fn a_deadlock_across_shards_and_routers_ends_the_younger_transaction() {
         assert_eq!(code(&ended.unwrap_err()), "40P01");
         continued.unwrap();
         run(&older, "COMMIT").await;
+        assert_eq!(cluster.metric("router_deadlocks_total"), deadlocks_before + 1);
     });
 }
 
