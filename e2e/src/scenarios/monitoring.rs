@@ -25,6 +25,17 @@ const SHARED: (&str, &str) = ("quartet-members", "storagecluster");
 
 /// Exported only with `metadata.mysql`. The scenario `files-mysql` checks it.
 pub(super) const MYSQL_LAG: &str = "storage_mysql_lag_seconds";
+/// These come from Prometheus or the kubelet, or need a queue, a backup or a standby. The dashboards' own tests check them.
+const NOT_ALWAYS_EXPORTED: [&str; 8] = [
+    "up",
+    "container_cpu_usage_seconds_total",
+    "container_memory_working_set_bytes",
+    "queue_messages",
+    "queue_oldest_message_age_seconds",
+    "queue_dead_letters",
+    "quartet_last_backup_timestamp_seconds",
+    "quartet_standby_replayed_timestamp_seconds",
+];
 
 /// Checks the metrics in the alerts and the dashboard of a kind. `kind` is the value of the pods' label.
 pub(super) async fn exported(stage: &Stage, kind: &str) -> Result<()> {
@@ -40,7 +51,9 @@ async fn check(pods: Api<Pod>, labels: &str, kind: &str) -> Result<()> {
     let named = named(&Paths::find()?, kind)?;
     until(&format!("every metric of the {kind} dashboard and alerts"), SOON, async || {
         let exported = samples(&pods, labels).await?;
-        let missing: Vec<_> = named.difference(&exported).filter(|name| *name != MYSQL_LAG).collect();
+        let is_required =
+            |name: &&String| *name != MYSQL_LAG && !NOT_ALWAYS_EXPORTED.contains(&name.as_str());
+        let missing: Vec<_> = named.difference(&exported).filter(is_required).collect();
         ensure!(missing.is_empty(), "no pod exports {missing:?}");
         Ok(())
     })

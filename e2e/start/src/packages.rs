@@ -41,6 +41,8 @@ pub const GALERA: &[Program] = &[
 pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];
 /// For the tests of the chart's alerts.
 pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus"), ("prometheus", "prometheus")];
+/// For the test of the example that exports a user's own SQL metrics.
+pub const POSTGRES_EXPORTER: &[Program] = &[("prometheus-postgres-exporter", "prometheus-postgres-exporter")];
 /// The packages for the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
@@ -84,6 +86,7 @@ pub const SERVER_TESTS: &[&[Program]] = &[
     GALERA,
     MARIADB_TESTS,
     PROMETHEUS,
+    POSTGRES_EXPORTER,
 ];
 /// All that scenarios outside of the default run install.
 pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS, PROMETHEUS];

@@ -12,11 +12,12 @@ pub const NO_START: &str = "QUARTET_NO_SERVICES";
 /// Debian's packages ask this program before they start a service. The exit code 101 forbids it.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// Packages and their services.
-const SERVERS: [(&str, &str); 5] = [
+const SERVERS: [(&str, &str); 6] = [
     ("postgresql", "postgresql"),
     ("pgbackrest", "pgbackrest"),
     ("mariadb-server", "mariadb"),
     ("prometheus", "prometheus"),
+    ("prometheus-postgres-exporter", "prometheus-postgres-exporter"),
     ("php-cli", "phpsessionclean.timer"),
 ];
 
