@@ -167,7 +167,8 @@ words! {
             StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster/sizing.md); Ready stays True. \
             SyncCluster: a volume has less than 10 % and less than 1 GiB left; Ready stays True."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
-        ReplicationHeldUp: "Writes wait for a member that cannot keep up, or for a session's lock on that member. Ready stays True."
+        ReplicationHeldUp: "Writes wait for a member that cannot keep up, or for a session's lock on that member. \
+                            GaleraCluster: or a setting such as `read_only` makes a member refuse them. Ready stays True."
             => "See [Replication is held up](operations.md#replication-is-held-up).",
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
