@@ -33,17 +33,22 @@ async fn start() -> Cluster {
     cluster
 }
 
-/// Changes a few bytes in the first page of a file of the server.
-fn overwrite(instance: &Instance, file: &str) {
+/// Changes a few bytes in a page of a file of the server.
+fn overwrite(instance: &Instance, file: &str, page: u64) {
     let path = instance.data().join("pgdata").join(file);
-    std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"damaged", 4000).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(b"damaged", page * 8192 + 4000).unwrap();
 }
 
 /// A copy finds it. Before version 18, PostgreSQL counts the failure of a query for the query's database.
 async fn damage_shared_catalog(instance: &Instance) {
     let session = instance.superuser().await.unwrap();
-    let path = session.query_one("SELECT pg_relation_filepath('pg_shdescription')", &[]).await.unwrap();
-    overwrite(instance, path.get(0));
+    let path = "SELECT pg_relation_filepath('pg_shdepend_reference_index')";
+    let path = session.query_one(path, &[]).await.unwrap();
+    // One page would fail the copy, but not be counted.
+    for page in [0, 1] {
+        overwrite(instance, path.get(0), page);
+    }
 
     let source = format!("host=127.0.0.1 port={} user=quartet password={INTERNAL_PASSWORD}", instance.port);
     let arguments = ["--target=blackhole", "--wal-method=none", "--checkpoint=fast", "--dbname", &source];
@@ -62,7 +67,7 @@ async fn damage(instance: &Instance, relation: &str, read: &str) {
         }
         session.batch_execute(&format!("{EVICT}; {EVICT}; RESET enable_seqscan")).await.unwrap();
 
-        overwrite(instance, path.get(0));
+        overwrite(instance, path.get(0), 0);
         session.batch_execute(read).await.is_err_and(|error| error.code() == Some(&SqlState::DATA_CORRUPTED))
     })
     .await;
@@ -143,8 +148,8 @@ async fn after_a_repair_by_hand_only_new_damage_is_reported_and_a_full_copy_clea
     let instance = &mut cluster.shards[0][ordinal];
     assert_eq!(until(FAILURES, async || instance.metric(FAILURES).await).await.to_string(), "1");
     damage_shared_catalog(instance).await;
-    let shared = found(&member, DataDamaged, "").await;
-    assert!(shared.cause.ends_with(" in the catalogs that all databases share"), "{shared:?}");
+    let shared = found(&member, DataDamaged, "the catalogs that all databases share").await;
+    assert!(!shared.cause.contains("the database app"), "{shared:?}");
 
     // The counter comes back to the value that it had.
     instance.superuser().await.unwrap().batch_execute("SELECT pg_stat_reset()").await.unwrap();
