@@ -3,10 +3,12 @@
 use std::time::Instant;
 
 use quartet_client::admin::GroupRole;
+use quartet_client::findings::FindingKind;
 use quartet_client::queue::Publish;
 use quartet_test_support::{Cluster, Founder, Link, MEMBERS, Speed, WAIT_TIMEOUT, sized, until, within};
 
 use super::{FAR, Host};
+use crate::raft_findings::{all_clear, reported};
 use crate::transfers::raft::{groups, leader};
 
 const MESSAGE_BYTES: usize = 1_000_000;
@@ -74,6 +76,27 @@ async fn survivors_with_slow_syncs_elect_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_hangs_reports_it_until_the_disk_responds() {
+    let mut cluster = Cluster::stopped(&["sync", "--partitions", "1"], MEMBERS, Founder::Peers);
+    let hosts = Host::of_each(&mut cluster);
+    cluster.manage();
+    cluster.start_all();
+    cluster.all_ready().await;
+
+    let (hanging, _) = leader(&cluster).await;
+    hosts[hanging].delay_syncs(60_000);
+    publish(&cluster, hanging + 1, "jobs", 1).await;
+    reported(&cluster, hanging, FindingKind::VolumeFailing, &["hangs", "log"]).await;
+    for other in [1, 2] {
+        assert_eq!(cluster.raised(hanging + other).await, [""; 0]);
+    }
+
+    hosts[hanging].delay_syncs(0);
+    all_clear(&cluster).await;
+    publish(&cluster, hanging, "jobs", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_its_snapshots_once_over_a_slow_link_and_is_ready_only_then() {
     returns_behind(sized("2", "8"), sized(24, 96), 1_250_000).await;
 }
@@ -114,6 +137,7 @@ async fn returns_behind(partitions: &str, messages: usize, bytes_per_second: u32
     }
     assert!(link.slow_bytes() < (messages * MESSAGE_BYTES * 3 / 2) as u64, "much was sent twice");
     assert!(cluster.members[FAR].output().contains("receiving a snapshot from member"));
+    cluster.assert_no_findings().await;
 
     let began = Instant::now();
     cluster.kill(0);
