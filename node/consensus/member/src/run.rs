@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join_all, join5};
+use futures::future::{OptionFuture, join, join_all, join5};
 use quartet_backup::Backups;
 use quartet_client::recovery::CLUSTER_FILE;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::routes::Served;
-use crate::{About, Role, Shell, Snapshots, admin, newest_cluster};
+use crate::{About, Role, Shell, Snapshots, admin, health, newest_cluster};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -153,18 +153,20 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let restore =
         restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
     let follow = OptionFuture::from(cluster_file.map(|file| newest_cluster::follow(file, shell.clone())));
+    let others = Arc::clone(&role).other_ports();
+    let ports = std::iter::once(&http).chain(others.iter().map(|(port, _)| port));
+    let health = health::watch(&shell, handle.clone(), ports.collect(), role.group_word());
     let work = join5(
         follow,
         Arc::clone(&role).work(),
         OptionFuture::from(restore),
         shell.catch_up_and_take_share(handle),
-        shell.findings().clone().probe_volume(settings.data),
+        join(health, shell.findings().clone().probe_volume(settings.data)),
     );
     let work = tokio::spawn(work.map(drop));
     let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
     let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];
-    let others = Arc::clone(&role).other_ports().into_iter();
-    clients.extend(others.map(|(port, router)| Server::start(port, served.measured(router))));
+    clients.extend(others.into_iter().map(|(port, router)| Server::start(port, served.measured(router))));
     let admin = admin.map(|port| {
         let backups = settings.backups.map(|backups| Arc::clone(&role).backup_routes(&backups, snapshots));
         let (token_file, backups) = (port.token_file.clone(), backups.unwrap_or_default());

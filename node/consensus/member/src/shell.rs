@@ -167,8 +167,7 @@ impl Shell {
         self.0.is_catching_up.store(true, Ordering::Relaxed);
         self.0.awaits_share.store(true, Ordering::Relaxed);
         let (this, mut draining) = (self.clone(), self.draining());
-        let health = crate::health::watch(self, replica.clone(), Vec::new(), "partition");
-        let catch_up = async move {
+        async move {
             replica.caught_up().await;
             this.0.is_catching_up.store(false, Ordering::Relaxed);
 
@@ -178,9 +177,6 @@ impl Shell {
                 () = replica.take_share() => {}
             }
             this.0.awaits_share.store(false, Ordering::Relaxed);
-        };
-        async move {
-            tokio::join!(catch_up, health);
         }
     }
 
