@@ -28,9 +28,15 @@ const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// An operator that works renews its Lease much more often.
 const LEASE_AGE_MAX: Duration = Duration::from_secs(20);
 
-/// The applications of a scenario, each with the kind and name of its resource.
+/// The applications of a scenario.
 #[derive(Clone, Default)]
-pub struct Witness(Arc<Mutex<Vec<(String, Weak<Mutex<Requests>>)>>>);
+pub struct Witness(Arc<Mutex<Vec<Watched>>>);
+
+struct Watched {
+    /// The kind and the name.
+    resource: String,
+    requests: Weak<Mutex<Requests>>,
+}
 
 /// The clients of one load. The default is one that nobody watches.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +54,8 @@ impl<K: Kind> Subject<K> {
     /// A further application of this resource. It is watched until it is dropped.
     pub fn application(&self) -> Application {
         let application = Application::default();
-        locked(&self.stage.witness.0).push((self.title(), Arc::downgrade(&application.0)));
+        locked(&self.stage.witness.0)
+            .push(Watched { resource: self.title(), requests: Arc::downgrade(&application.0) });
         application
     }
 }
@@ -140,8 +147,8 @@ impl Witness {
 
     fn unserved_for(&self, title: &str, now: Instant) -> Duration {
         let all = locked(&self.0);
-        let of_resource = all.iter().filter(|(resource, _)| resource == title);
-        let running = of_resource.filter_map(|(_, requests)| requests.upgrade());
+        let of_resource = all.iter().filter(|watched| watched.resource == title);
+        let running = of_resource.filter_map(|watched| watched.requests.upgrade());
         running.filter_map(|requests| locked(&requests).unserved_for(now)).max().unwrap_or_default()
     }
 }

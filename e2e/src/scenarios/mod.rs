@@ -45,6 +45,7 @@ use crate::stage::Stage;
 
 #[derive(Clone, Copy)]
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Scenario {
     pub name: &'static str,
     pub description: &'static str,

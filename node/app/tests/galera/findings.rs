@@ -54,7 +54,7 @@ async fn a_damaged_page_is_reported_until_it_is_repaired_and_a_read_only_volume_
 
     let (http, scheme) = Security::default().now().http();
     let stranger = AdminClient::with(http, scheme, WAIT_TIMEOUT).unwrap();
-    let stranger = stranger.member((cluster.addresses[1], admin::PORT).into(), &Uuid::new_v4().to_string());
+    let stranger = stranger.member((cluster.addresses[1], admin::PORT).into(), Uuid::new_v4().to_string());
     stranger.findings().await.unwrap_err();
 }
 

@@ -150,14 +150,14 @@ mod tests {
 
                 let (first, last) = (seconds[0], seconds[seconds.len() - 1]);
                 assert!(first < 60 && (119..240).contains(&last), "every {period} s: {first}..{last}");
-                assert_eq!(seconds, Vec::from_iter(first..=last), "every {period} s");
+                assert_eq!(seconds, (first..=last).collect::<Vec<_>>(), "every {period} s");
             }
         }
     }
 
     #[test]
     fn a_fault_that_fails_a_part_of_the_requests_is_reported() {
-        assert_eq!(raised(|second| Some(second % 4 != 0)), Vec::from_iter(32..300));
+        assert_eq!(raised(|second| Some(second % 4 != 0)), (32..300).collect::<Vec<_>>());
     }
 
     #[test]

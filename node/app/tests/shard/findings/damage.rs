@@ -95,7 +95,7 @@ async fn a_damaged_replica_gets_a_new_volume_and_a_damaged_primary_is_switched_o
     // A crash resets the server's counters.
     replica.start();
     until_true("it is ready", async || replica.is_ready().await).await;
-    assert_eq!(all(&replica.member()).await, [finding.clone()]);
+    assert_eq!(all(&replica.member()).await, std::slice::from_ref(&finding));
     replace_volume(&mut cluster, 1 - primary).await;
 
     let damaged = cluster.shards[0][primary].member();
@@ -113,7 +113,7 @@ async fn a_damaged_replica_gets_a_new_volume_and_a_damaged_primary_is_switched_o
         failing.cause,
         "statements on shard 0 keep failing, last with data_corrupted (SQLSTATE XX001)"
     );
-    assert_eq!(all(&damaged).await, [finding.clone()]);
+    assert_eq!(all(&damaged).await, std::slice::from_ref(&finding));
     assert_eq!(cluster.shards[0][primary].report().await.unwrap().message, None);
 
     switch_over(&cluster).await;

@@ -105,8 +105,8 @@ mod tests {
 
     #[test]
     fn a_member_has_stalled_from_two_minutes_behind_its_leader_until_it_moves() {
-        assert_eq!(stalled(|check| (5 + check / 20, Some(9), 0)), Vec::from_iter(13..20));
-        assert_eq!(stalled(|_| (5, Some(9), 1000)), Vec::from_iter(13..30), "a transfer has stopped");
+        assert_eq!(stalled(|check| (5 + check / 20, Some(9), 0)), (13..20).collect::<Vec<_>>());
+        assert_eq!(stalled(|_| (5, Some(9), 1000)), (13..30).collect::<Vec<_>>(), "a transfer has stopped");
     }
 
     #[test]

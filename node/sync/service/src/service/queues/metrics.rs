@@ -105,8 +105,8 @@ impl Service {
         let mut after = String::new();
         let mut reuse_for = Duration::ZERO;
         loop {
-            let list = query::Kind::List(List { prefix: String::new(), after, max: PAGE_QUEUES });
-            let answer = timeout(PAGE_TIMEOUT, self.replicated.query_queues(group, list)).await;
+            let request = query::Kind::List(List { prefix: String::new(), after, max: PAGE_QUEUES });
+            let answer = timeout(PAGE_TIMEOUT, self.replicated.query_queues(group, request)).await;
             let Ok(Ok(reply::Kind::Listed(page))) = answer else { return None };
 
             let now = Instant::now();
@@ -118,7 +118,7 @@ impl Service {
                 measurement.valid_until = now + reuse_for;
                 return Some(measurement);
             };
-            after = last.queue.clone();
+            after = String::from(&last.queue);
             reuse_for = REUSE_FOR;
         }
     }
