@@ -244,9 +244,10 @@ async fn only_a_scrape_with_a_token_gets_names_and_prometheus_reads_them_as_they
     let all: Vec<_> = all.into_iter().map(|(name, _)| name).collect();
     assert_eq!(all, ["queue_dead_letters", "queue_messages", "queue_oldest_message_age_seconds"]);
 
-    let backlog = block_of_manual("or vector(0)");
+    let backlog = block_of_manual("max_over_time");
+    until_true("the query has a result", async || !query(&address, backlog, "").await.is_empty()).await;
     assert_eq!(query(&address, backlog, "").await[0].1, "3");
-    assert_eq!(query(&address, &backlog.replace("jobs", "absent"), "").await[0].1, "0");
+    assert_eq!(query(&address, &backlog.replace("jobs", "absent"), "").await, []);
 
     let rules: Value = serde_norway::from_str(block_of_manual("- alert:")).unwrap();
     let too_old = rules["groups"][0]["rules"][0]["expr"].as_str().unwrap();
