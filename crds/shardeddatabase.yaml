@@ -1646,8 +1646,8 @@ spec:
                 properties:
                   maxSize:
                     description: |-
-                      If set, volumes that are 80 % full grow by a quarter, up to this size. The StorageClass must allow expansion.
-                      Not for a SyncCluster.
+                      If set, volumes that are 80 % full grow by a quarter or more, up to this size. The StorageClass must allow
+                      expansion. Not for a SyncCluster.
                     maxLength: 24
                     nullable: true
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
