@@ -116,11 +116,7 @@ fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
         best.map(|instance| instance.report.id)
     };
     if shard.stopped_at > 0 {
-        // The primary sent all WAL before it stopped, so a standby with its last checkpoint has everything.
-        // On an abandoned timeline, a higher position says nothing.
-        let follows =
-            |instance: &Instance| shard.stopped_on == 0 || instance.report.timeline == shard.stopped_on;
-        match best(&|instance| follows(instance) && instance.report.received > shard.stopped_at) {
+        match best(&|instance| shard.has_last_checkpoint(instance)) {
             Some(id) => return Ok(id),
             None if now < shard.opened + HANDOVER_MS => return Err(WAITING_FOR_REPORTS.into()),
             None => {}
@@ -133,10 +129,7 @@ fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
         return Err(WAITING_FOR_REPORTS.into());
     }
     if !shard.sync {
-        let connected = |instance: &Instance| {
-            instance.streamed > 0 && instance.streamed + DISCONNECTED_MS >= shard.renewed
-        };
-        let chosen = best(&connected);
+        let chosen = best(&|instance| shard.was_connected(instance));
         let most_advanced = chosen.or_else(|| best(&|_| true)).and_then(|id| shard.instance(id));
         if most_advanced.is_some_and(|instance| shard.is_left_behind(instance)) {
             return Err(waiting_for_stopped_primary(shard));
@@ -156,6 +149,20 @@ fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
         return Err(waiting_for_writes(&[last, missing].concat()));
     }
     best(&|instance| acknowledge.contains(&instance.report.id)).ok_or_else(|| NO_CANDIDATE.into())
+}
+
+impl Shard {
+    /// A primary that stops cleanly sends all WAL first, so a standby with its last checkpoint has everything.
+    pub(crate) fn has_last_checkpoint(&self, instance: &Instance) -> bool {
+        // On an abandoned timeline, a higher position says nothing.
+        let follows = self.stopped_on == 0 || instance.report.timeline == self.stopped_on;
+        self.stopped_at > 0 && follows && instance.report.received > self.stopped_at
+    }
+
+    /// `mode: async`: whether the standby has streamed recently enough to be promoted automatically.
+    pub(crate) fn was_connected(&self, instance: &Instance) -> bool {
+        instance.streamed > 0 && instance.streamed + DISCONNECTED_MS >= self.renewed
+    }
 }
 
 /// Standbys that can be promoted.

@@ -13,6 +13,7 @@
 //! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
 //! | `stops` | when a shard waits for a primary that was stopped on purpose, in `mode: async` |
+//! | `streams` | whether change streams may continue on a new primary |
 //! | `level` | turns on new rules when all members support them |
 //! | [`moves`] | which generation of shards serves, and the steps to the next |
 //! | [`service`] | a member of the topology, and its HTTP |
@@ -37,6 +38,7 @@ mod rebuild;
 pub mod service;
 mod standbys;
 mod stops;
+mod streams;
 #[cfg(test)]
 mod tests;
 pub mod view;

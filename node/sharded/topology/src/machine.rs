@@ -119,7 +119,8 @@ impl Topology {
             self.written.entry(number).or_default().record(now, primary.report.received);
         }
         let assignment = shard.assign(now, id);
-        Outcome::Assignment(Assignment { memory: Some(shard.memory()), ..assignment })
+        let streams = shard.streams.clone();
+        Outcome::Assignment(Assignment { memory: Some(shard.memory()), streams, ..assignment })
     }
 
     fn drive(&mut self, now: u64, command: &str) -> Outcome {
@@ -170,6 +171,7 @@ impl Topology {
             synced: shard.sync && matches!(&shard.standbys[..], [set] if !set.members.is_empty()),
             full: primary.is_some_and(|primary| primary.report.full || shard.awaits_full_standby()),
             instances: instances.collect(),
+            streams: shard.streams.clone(),
         }
     }
 }
@@ -182,8 +184,9 @@ fn check(report: &Report) -> Result<(), String> {
         return Err(format!("a shard has at most {INSTANCES_MAX} instances"));
     }
     let standbys = report.streaming.len().max(report.catching_up.len()).max(report.silent.len());
+    let feeds = report.streams.as_ref().map_or(0, |streams| streams.feeds.len());
     let is_long = report.address.len() > ADDRESS_BYTES_MAX || report.restore_error.len() > ERROR_BYTES_MAX;
-    if is_long || standbys > INSTANCES_MAX as usize {
+    if is_long || standbys.max(feeds) > INSTANCES_MAX as usize {
         return Err("the report is too long".into());
     }
     Ok(())
@@ -258,6 +261,7 @@ impl Shard {
             }
         }
         self.update_standbys(now, report.synced);
+        self.update_streams(now, report);
     }
 
     /// Ends an expired lease, and gives it to the next primary if one can be chosen.
@@ -330,6 +334,7 @@ impl Shard {
             connected: streaming || primary.term == self.term && primary.catching_up.contains(&id),
             awaits: self.sync && self.standbys.iter().any(|set| set.members.contains(&id)),
             full: primary.full,
+            has_feed: primary.streams.as_ref().is_some_and(|streams| streams.feeds.contains(&id.ordinal)),
         }
     }
 
@@ -369,6 +374,7 @@ impl Shard {
 
     /// Records the start of a primary, which may acknowledge writes from now on.
     fn start_leading(&mut self, now: u64, id: Id) {
+        self.hand_over_streams(id);
         if self.last != Some(id) {
             self.primary_left_at = 0;
         }
@@ -386,6 +392,7 @@ impl Shard {
         }
         self.forget_standbys();
         self.update_standbys(now, 0);
+        self.await_electable(now);
     }
 
     fn reason(&self, now: u64) -> String {

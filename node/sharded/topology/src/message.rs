@@ -131,6 +131,46 @@ pub struct Report {
     /// The manager is shutting down. Unlike `leaving`, this is not set for a switchover.
     #[prost(bool, tag = "29")]
     pub stopping: bool,
+    /// None while the instance does nothing for `keepChangeStreams`. The operator turns that on when all routers know it.
+    #[prost(message, optional, tag = "30")]
+    pub streams: Option<StreamsReport>,
+}
+
+/// An instance's part in keeping change streams. See the module `streams`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StreamsReport {
+    /// Its settings ask for it. False while it is being turned off.
+    #[prost(bool, tag = "1")]
+    pub is_wanted: bool,
+    /// The ordinals of the standbys for which it has a feed slot.
+    #[prost(uint32, repeated, tag = "2")]
+    pub feeds: Vec<u32>,
+    /// A hash of the names of its valid failover slots. On a standby, these are the finished copies.
+    #[prost(fixed64, tag = "3")]
+    pub slots_hash: u64,
+    /// Primary only: a revision of [`Streams::awaited`] whose members all have everything that was sent to a consumer.
+    #[prost(uint64, tag = "4")]
+    pub covered: u64,
+}
+
+/// What a shard records while its primary keeps change streams. See the module `streams`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Streams {
+    /// The standbys that can be elected automatically. Consumers get a change only after all of them.
+    #[prost(message, required, tag = "1")]
+    pub awaited: StandbySet,
+    /// Those of them that are known to have every change that a consumer has seen.
+    #[prost(message, repeated, tag = "2")]
+    pub ahead: Vec<Id>,
+    /// The last term in which an instance took over without being one of these; 0 if there was none.
+    #[prost(uint64, tag = "3")]
+    pub ended_in: u64,
+    /// The last primary is that instance.
+    #[prost(bool, tag = "4")]
+    pub are_ended: bool,
+    /// Every awaited standby is ahead, and has reported a copy of every failover slot.
+    #[prost(bool, tag = "5")]
+    pub are_copied: bool,
 }
 
 /// The part of a shard's state that every instance saves, in case the routers lose theirs.
@@ -198,6 +238,8 @@ pub struct Assignment {
     /// None from routers of version 0.1.
     #[prost(message, optional, tag = "8")]
     pub memory: Option<Memory>,
+    #[prost(message, optional, tag = "9")]
+    pub streams: Option<Streams>,
 }
 
 /// Standbys of which one must acknowledge each write. Empty: none must.
@@ -233,6 +275,9 @@ pub struct Upstream {
     /// The primary has no room for more data.
     #[prost(bool, tag = "7")]
     pub full: bool,
+    /// The primary has a feed slot for the requesting instance.
+    #[prost(bool, tag = "8")]
+    pub has_feed: bool,
 }
 
 /// A human accepts the loss of writes that other instances may have, and makes this one the primary.
@@ -271,6 +316,7 @@ pub struct Answer {
     pub outcome: Option<Outcome>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly all outcomes are assignments")]
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Outcome {
     #[prost(message, tag = "1")]
@@ -329,6 +375,8 @@ pub struct ShardOverview {
     /// The primary, or a standby that its writes wait for, has no room for more data.
     #[prost(bool, tag = "7")]
     pub full: bool,
+    #[prost(message, optional, tag = "8")]
+    pub streams: Option<Streams>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -428,6 +476,9 @@ pub struct Shard {
     /// When the last primary last reported that it is shutting down; 0 if it has served since.
     #[prost(uint64, tag = "22")]
     pub primary_left_at: u64,
+    /// Set while the primary keeps change streams.
+    #[prost(message, optional, tag = "23")]
+    pub streams: Option<Streams>,
 }
 
 #[derive(Clone, PartialEq, Message)]

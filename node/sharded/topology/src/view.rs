@@ -20,6 +20,16 @@ pub struct Shard {
     pub sync: bool,
     pub primary: Option<Primary>,
     pub replicas: Vec<Replica>,
+    /// Set while the shard keeps change streams.
+    pub streams: Option<KeptStreams>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptStreams {
+    /// The incarnation of the primary; 0 without one.
+    pub writer: u64,
+    /// A consumer that read before this term may have seen changes that the primary lacks.
+    pub since_term: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +101,9 @@ impl Shard {
             || shard.instances.iter().any(|instance| instance.report.sync),
             |primary| primary.report.sync,
         );
-        Self { term: shard.term, sync, replicas: replicas.collect(), primary }
+        let writer = shard.instances.iter().find(leads).map_or(0, |primary| primary.report.id.incarnation);
+        let streams =
+            shard.streams.as_ref().map(|streams| KeptStreams { writer, since_term: streams.ended_in });
+        Self { term: shard.term, sync, replicas: replicas.collect(), primary, streams }
     }
 }

@@ -5,6 +5,7 @@ mod rebuild;
 mod safety;
 mod schedules;
 mod stops;
+mod streams;
 
 use prost::Message;
 use quartet_raft::{Index, LogTime};
