@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// See [`About::level`]. The operator lists the fields of each level.
-const LEVEL: u32 = 4;
+const LEVEL: u32 = 5;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the member may start. Returns false if the pod is stopped first.

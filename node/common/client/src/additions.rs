@@ -40,6 +40,8 @@ pub struct Additions {
     replace_after_seconds: Option<u64>,
     /// A ShardedDatabase's `backup.fullEvery`.
     full_every_seconds: Option<u64>,
+    /// A ShardedDatabase's `replication.keepChangeStreams`.
+    keep_change_streams: bool,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
     #[serde(skip)]
     pub unknown: Vec<String>,
@@ -103,6 +105,14 @@ impl Additions {
 
     pub fn set_full_every(&mut self, period: Option<Duration>) {
         self.full_every_seconds = period.map(|period| period.as_secs());
+    }
+
+    pub fn keeps_change_streams(&self) -> bool {
+        self.keep_change_streams
+    }
+
+    pub fn set_keeps_change_streams(&mut self, is_on: bool) {
+        self.keep_change_streams = is_on;
     }
 
     /// The content of the [`FILE`]. None if there must be no file.

@@ -32,6 +32,7 @@ pub mod sharding;
 pub mod signature;
 pub mod status;
 pub mod storage;
+pub mod streams;
 mod sync;
 
 pub use error::{ClientError, ErrorBody, ErrorDetail};

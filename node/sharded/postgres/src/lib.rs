@@ -14,6 +14,7 @@
 //! | [`space`], `reserve`, `shared_memory` | when the volume is full; what can be freed then; what a killed server leaves in memory |
 //! | `tunnel` | connects a standby to its primary, also while DNS fails |
 //! | `slots` | WAL for instances that are away |
+//! | `streams` | copies of the slots of change streams on the standbys |
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `restore` | the first data from a backup, and a standby that follows an archive |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
@@ -51,6 +52,7 @@ mod slots;
 pub mod space;
 mod sql;
 mod statistics;
+mod streams;
 mod tls;
 mod tools;
 mod tunnel;

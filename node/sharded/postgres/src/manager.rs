@@ -10,6 +10,7 @@ mod rewind;
 mod room;
 mod state;
 mod steps;
+mod streams;
 mod switchover;
 
 use std::convert::Infallible;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::database::InstanceReport;
+use quartet_client::streams::SlotsReport;
 use quartet_findings::Findings;
 use quartet_supervise::{Children, OomKills};
 use quartet_topology::fence::FenceState;
@@ -42,6 +44,7 @@ use crate::volume::{Volume, VolumeError};
 use jobs::Jobs;
 use parameters::Parameters;
 use room::Spare;
+use streams::StreamSettings;
 use switchover::DrainState;
 
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +91,7 @@ pub(crate) struct Parts {
     /// Until this time, the operator wants another instance to be the primary.
     pub(crate) drain_until: watch::Receiver<Option<Instant>>,
     pub(crate) report: watch::Sender<InstanceReport>,
+    pub(crate) slots: watch::Receiver<Option<SlotsReport>>,
     /// The revision of the certificates that the server has.
     pub(crate) applied: watch::Sender<String>,
 }
@@ -113,6 +117,7 @@ pub(crate) struct Manager {
     rewound: bool,
     /// The standbys that writes must wait for. They remain when the lease ends, as long as PostgreSQL may run.
     standbys: Vec<Id>,
+    streams: StreamSettings,
     /// Whether the running server has accepted connections, and how many before it have not, in a row.
     has_served: bool,
     failed_starts: u32,
@@ -165,6 +170,7 @@ impl Manager {
             checked: Instant::now(),
             rewound: false,
             standbys: Vec::new(),
+            streams: StreamSettings::default(),
             has_served: false,
             failed_starts: 0,
             failed_recoveries: 0,
@@ -225,6 +231,7 @@ impl Manager {
         self.check_server(&status)?;
         self.check_parameters().await?;
         self.update_tunnel(&status.assignment).await?;
+        self.check_streams(&status);
         self.configure(&status)?;
         self.follow_drain(&status);
         self.update_facts();
@@ -384,7 +391,7 @@ impl Manager {
         files.extend([
             (config::ACCESS_FILE, collations::restrict(access, &self.parts.programs, &data)),
             (config::PASSWORD_FILE, password),
-            (config::FILE, text),
+            (config::FILE, text + &self.stream_parameters(assignment)),
         ]);
         let all: String = files.iter().map(|(_, text)| text.as_str()).collect();
         if all != self.written {
@@ -443,7 +450,7 @@ impl Manager {
     /// Updates the facts for the next reports.
     fn update_facts(&self) {
         let saved = self.parts.volume.saved();
-        let (data, synced) = (self.parts.volume.inspect(), self.jobs.synced);
+        let (data, synced) = (self.parts.volume.inspect(), self.jobs.writes.covered);
         self.parts.facts.send_if_modified(|facts| {
             let new = Facts {
                 server: self.current_server(),
@@ -457,6 +464,7 @@ impl Manager {
                 full: self.full,
                 released: facts.released,
                 synced,
+                streams_covered: self.jobs.streams.covered,
             };
             let changed = *facts != new;
             *facts = new;

@@ -7,8 +7,8 @@ use quartet_client::database::Mode;
 use quartet_topology::LEASE_MS;
 use quartet_topology::client::TopologyClient;
 use quartet_topology::lease::LeaseLength;
-use quartet_topology::machine::ERROR_BYTES_MAX;
-use quartet_topology::message::{Assignment, Id, Report, Role};
+use quartet_topology::machine::{ERROR_BYTES_MAX, INSTANCES_MAX};
+use quartet_topology::message::{Assignment, Id, Report, Role, StreamsReport};
 use tokio::sync::{oneshot, watch};
 
 use crate::fence::Fence;
@@ -35,6 +35,8 @@ pub(crate) struct Facts {
     pub(crate) released: Option<Released>,
     /// Revision of the standby set that covers all writes.
     pub(crate) synced: u64,
+    /// Revision of the standbys that are ahead of all change streams.
+    pub(crate) streams_covered: u64,
 }
 
 /// The lease of a term was given up.
@@ -195,6 +197,7 @@ impl Reporter {
     }
 
     fn report(&self, facts: &Facts, known: &Prober, sequence: u64) -> Report {
+        let streams = self.streams_report(facts, &known.probe);
         let settings = &self.inputs.borrow().settings;
         let probe = &known.probe;
         let released =
@@ -233,6 +236,18 @@ impl Reporter {
             memory: Some(self.memory.saved()),
             nonce: 0,
             lease_ms: 0,
+            streams,
         }
+    }
+
+    fn streams_report(&self, facts: &Facts, probe: &Probe) -> Option<StreamsReport> {
+        let is_wanted = probe.has_failover_slots && self.inputs.borrow().additions.keeps_change_streams();
+        // A user can create slots with such names. A report that is too long would be refused, and the lease with it.
+        let feeds: Vec<u32> = (0..INSTANCES_MAX).filter(|ordinal| probe.feeds.contains(ordinal)).collect();
+        let has_feeds = probe.has_failover_slots && !feeds.is_empty();
+
+        let report =
+            StreamsReport { is_wanted, feeds, slots_hash: probe.slots_hash, covered: facts.streams_covered };
+        (is_wanted || has_feeds).then_some(report)
     }
 }

@@ -27,6 +27,7 @@ use crate::reporter::{Facts, Reporter, Status};
 use crate::restore::RestoreState;
 use crate::service::{self, ServiceState};
 use crate::sql::{Local, socket};
+use crate::streams::SlotKeeper;
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
 use crate::{contents, slots, tls, tunnel};
@@ -157,6 +158,14 @@ pub async fn run_with_shared_memory(
         counts: ArchiveCounts::default(),
     };
     let checks = Checks::open(&volume, &local, &inputs, &status, &fence);
+    let streams = SlotKeeper {
+        local: local.clone(),
+        own: options.ordinal,
+        inputs: inputs.clone(),
+        facts: facts.clone(),
+        status: status.clone(),
+        report: watch::Sender::default(),
+    };
     let restore = RestoreState::open(Arc::clone(&options))?;
     let reporter = Reporter {
         options: Arc::clone(&options),
@@ -178,6 +187,7 @@ pub async fn run_with_shared_memory(
         let more = archiver
             .routes()
             .merge(restore.route())
+            .merge(streams.route())
             .merge(contents::route(options.data.clone()))
             .merge(options.backups.journal().route());
         let router = service::admin(state, more, port.token_file.clone());
@@ -204,12 +214,14 @@ pub async fn run_with_shared_memory(
         stops,
         drain_until,
         report: report_sender,
+        slots: streams.report.subscribe(),
         applied,
     });
     // Aborted when this function returns or is dropped.
     let mut reporting = JoinSet::new();
     let reporter = reporter.spawn().map_err(RunError::Thread)?;
     reporting.spawn(slots);
+    reporting.spawn(streams.run());
     reporting.spawn(plain);
     reporting.spawn(addresses);
     reporting.spawn(archiver.run());

@@ -1,7 +1,7 @@
 //! Replication slots, which keep WAL for instances that are away.
 //!
-//! Every instance has a slot for each of the others, so a new primary has the WAL, too. No standby connects through a
-//! slot, because it would then hold back `VACUUM` while it is away. The manager advances the slots instead.
+//! Every instance has a slot for each of the others, so a new primary has the WAL, too. No standby connects through
+//! these slots, because it would then hold back `VACUUM` while it is away. The manager advances the slots instead.
 //! It does so during a copy and a catch-up, too. These can last longer than the limit of a slot, whose instance would then
 //! have to be copied again.
 
@@ -34,9 +34,9 @@ const RECEIVERS: &str = "
       AND (application_name ~ '^copy_[0-9]{1,4}$' OR application_name ~ '^quartet_[0-9]{1,4}_' AND state = 'catchup')
     GROUP BY 1";
 
-/// On a former primary, nobody reads the slots of change streams.
-const DROP_LOGICAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
-    WHERE slot_type = 'logical' AND NOT active AND pg_is_in_recovery()";
+/// On a former primary, nobody reads the slots of change streams. Their [copies](crate::streams::copies) stay.
+const DROP_LOGICAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots AS slot \
+    WHERE slot_type = 'logical' AND NOT active AND pg_is_in_recovery() AND NOT to_jsonb(slot) @> '{\"synced\": true}'";
 
 /// Runs until the task is aborted. `own`: the ordinal of this instance.
 pub(crate) async fn keep(

@@ -208,6 +208,12 @@ pub(crate) struct Probe {
     pub(crate) pending_restart: bool,
     /// The ID of the process that makes checkpoints.
     pub(crate) checkpointer: Option<i32>,
+    /// Its version has failover slots.
+    pub(crate) has_failover_slots: bool,
+    /// The ordinals for which it has a [feed](crate::streams::feeds).
+    pub(crate) feeds: Vec<u32>,
+    /// A hash of the names of its valid and permanent failover slots.
+    pub(crate) slots_hash: u64,
 }
 
 impl Probe {
@@ -220,14 +226,15 @@ impl Probe {
 }
 
 /// A standby's timeline is that of its newest WAL file: the control file lags behind by a checkpoint, and a WAL receiver
-/// exists only while there is a primary.
+/// exists only while there is a primary. The slots are read as JSON, because PostgreSQL 15 lacks some of their columns.
 const PROBE_SQL: &str = "
     SELECT standby, ('x' || left(segment, 8))::bit(32)::int8, (received - '0/0'::pg_lsn)::int8,
            (coalesce(replayed, received) - '0/0'::pg_lsn)::int8, complete,
            (SELECT timeline_id::int8 FROM pg_control_checkpoint()), streaming, flushed, catching_up,
            EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
            EXISTS (SELECT FROM pg_settings WHERE pending_restart),
-           (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer')
+           (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'),
+           current_setting('server_version_num')::int >= 170000, feeds, slots_hash
     FROM (SELECT true AS standby, segment,
                  greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received,
                  pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete
@@ -241,7 +248,12 @@ const PROBE_SQL: &str = "
                      AS flushed,
                  coalesce(array_agg(application_name)
                      FILTER (WHERE state = 'catchup' AND backend_start < now() - interval '1 s'), '{}') AS catching_up
-          FROM pg_stat_replication) AS standbys";
+          FROM pg_stat_replication) AS standbys,
+         (SELECT coalesce(array_agg(substring(slot_name FROM '^quartet_feed_([0-9]{1,2})$')::oid)
+                     FILTER (WHERE slot_name ~ '^quartet_feed_[0-9]{1,2}$'), '{}') AS feeds,
+                 coalesce(bit_xor(hashnameextended(slot_name, 0)) FILTER (WHERE slot_type = 'logical' AND NOT temporary
+                     AND to_jsonb(slot) @> '{\"failover\": true, \"invalidation_reason\": null}'), 0) AS slots_hash
+          FROM pg_get_replication_slots() AS slot) AS slots";
 
 impl Session {
     pub(crate) async fn checkpoint(&self) -> Result<(), SqlError> {
@@ -274,6 +286,9 @@ impl Session {
             receiving: row.try_get(9)?,
             pending_restart: row.try_get(10)?,
             checkpointer: row.try_get(11)?,
+            has_failover_slots: row.try_get(12)?,
+            feeds: row.try_get("feeds")?,
+            slots_hash: row.try_get::<_, i64>("slots_hash")?.cast_unsigned(),
         })
     }
 }

@@ -5,7 +5,7 @@ WITH databases AS (
 ), clients AS (
     SELECT * FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
 ), streams AS (
-    SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name !~ '^(quartet|pg)_'
+    SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name !~ '^(quartet|pg)_' AND NOT pg_is_in_recovery()
 ), metrics (name, help, labels, value) AS (
     SELECT name, help, label || more, value FROM databases, LATERAL (VALUES
         ('postgres_database_size_bytes', 'Size of the database', '{}'::text[], pg_database_size(oid)::float8),
@@ -49,7 +49,7 @@ WITH databases AS (
         ('postgres_multixact_id_age', 'Age of the oldest multixact ID', (SELECT max(mxid_age(datminmxid)) FROM pg_database)),
         ('postgres_wal_size_bytes', 'Size of the WAL on the volume', (SELECT sum(size) FROM pg_ls_waldir())),
         ('postgres_slots_retained_bytes', 'WAL that is kept for the slowest change stream',
-            (SELECT max(pg_current_wal_lsn() - restart_lsn) FROM streams WHERE NOT pg_is_in_recovery())),
+            (SELECT max(pg_current_wal_lsn() - restart_lsn) FROM streams)),
         ('postgres_slots_limit_bytes', 'A slot that needs more WAL is lost', pg_size_bytes(current_setting('max_slot_wal_keep_size'))),
         ('postgres_slots_lost', 'Change streams that cannot continue', (SELECT count(*) FROM streams WHERE wal_status = 'lost'))
     ) AS each (name, help, value)

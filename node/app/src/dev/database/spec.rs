@@ -87,6 +87,7 @@ struct Replication {
     #[serde(deserialize_with = "any_case")]
     mode: Mode,
     apply_delay: Option<Time>,
+    keep_change_streams: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quartet_topology::message::{Duty, Role, StandbySet};
+use quartet_topology::message::{Assignment, Duty, Id, Role, StandbySet, Streams};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -14,6 +14,7 @@ use crate::inputs::Inputs;
 use crate::reporter::Status;
 use crate::space::Pressure;
 use crate::sql::{Local, SqlError};
+use crate::streams::feeds;
 use crate::{passwords, rights, schema};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,11 +29,9 @@ pub(super) struct Jobs {
     /// The inputs that were applied last.
     applied: Option<Inputs>,
     pub(super) schema_error: Option<String>,
-    cover: JoinSet<Result<(), SqlError>>,
-    /// Revision of the standby set that `cover` is working on.
-    covering: u64,
-    /// The last revision that covers all writes.
-    pub(super) synced: u64,
+    /// For the standbys that acknowledge writes, and for those that change streams wait for.
+    pub(super) writes: Cover,
+    pub(super) streams: Cover,
     passwords: JoinSet<()>,
     privileges: JoinSet<()>,
     extensions: JoinSet<()>,
@@ -43,6 +42,38 @@ pub(super) struct Jobs {
     measure: JoinSet<()>,
     /// The result of `measure`.
     pub(super) reusable: watch::Sender<u64>,
+}
+
+/// Finds out when a new set of standbys has everything that the earlier sets had.
+#[derive(Default)]
+pub(super) struct Cover {
+    job: JoinSet<Result<(), SqlError>>,
+    /// The revision of the set that `job` is working on.
+    covering: u64,
+    /// The last revision for which a job has succeeded.
+    pub(super) covered: u64,
+}
+
+impl Cover {
+    fn follow<F>(&mut self, set: &StandbySet, start: impl FnOnce(Vec<Id>) -> F)
+    where
+        F: Future<Output = Result<(), SqlError>> + Send + 'static,
+    {
+        match self.job.try_join_next() {
+            Some(Ok(Ok(()))) => self.covered = self.covering,
+            Some(Ok(Err(error))) => {
+                tracing::warn!(error = error.text(), "cannot read the positions of the replicas");
+            }
+            Some(Err(_)) | None => {}
+        }
+        if self.covering != set.revision {
+            self.job = JoinSet::new();
+        }
+        if self.job.is_empty() && self.covered < set.revision {
+            self.covering = set.revision;
+            self.job.spawn(start(set.members.clone()));
+        }
+    }
 }
 
 impl Manager {
@@ -59,7 +90,7 @@ impl Manager {
         }
         self.make_checkpoint(status);
         self.apply_schema();
-        self.cover_writes(status);
+        self.cover_standbys(&status.assignment);
         let (local, inputs) = (&self.parts.local, &self.parts.inputs);
         keep_running(&mut self.jobs.passwords, "cannot set the passwords", || {
             passwords::keep(local.clone(), inputs.clone())
@@ -125,22 +156,16 @@ impl Manager {
         }
     }
 
-    fn cover_writes(&mut self, status: &Status) {
-        let Some(set) = &status.assignment.standbys else { return };
-        match self.jobs.cover.try_join_next() {
-            Some(Ok(Ok(()))) => self.jobs.synced = self.jobs.covering,
-            Some(Ok(Err(error))) => {
-                tracing::warn!(error = error.text(), "cannot read the positions of the replicas");
+    fn cover_standbys(&mut self, assignment: &Assignment) {
+        let local = || self.parts.local.clone();
+        if let Some(set) = &assignment.standbys {
+            self.jobs.writes.follow(set, |members| wait_until_covered(local(), members));
+        }
+        match &assignment.streams {
+            Some(Streams { awaited, .. }) => {
+                self.jobs.streams.follow(awaited, |members| feeds::wait_until_ahead(local(), members));
             }
-            Some(Err(_)) | None => {}
-        }
-        if self.jobs.covering != set.revision {
-            self.jobs.cover = JoinSet::new();
-        }
-        if self.jobs.cover.is_empty() && self.jobs.synced < set.revision {
-            self.jobs.covering = set.revision;
-            let (local, set) = (self.parts.local.clone(), set.clone());
-            self.jobs.cover.spawn(async move { wait_until_covered(&local, &set).await });
+            None => self.jobs.streams = Cover::default(),
         }
     }
 }
@@ -167,11 +192,11 @@ where
 /// PostgreSQL's processes reload the configuration one after the other. A new connection is created by the postmaster,
 /// which has then reloaded it and notified all others. The checkpointer, which makes commits wait, has reloaded it
 /// after a checkpoint that is requested later. All WAL written until then must reach a standby.
-async fn wait_until_covered(local: &Local, set: &StandbySet) -> Result<(), SqlError> {
-    if set.members.is_empty() {
+async fn wait_until_covered(local: Local, members: Vec<Id>) -> Result<(), SqlError> {
+    if members.is_empty() {
         return Ok(());
     }
-    let wanted = synchronous_standby_names(&set.members);
+    let wanted = synchronous_standby_names(&members);
     let session = loop {
         let session = local.connect("postgres").await?;
         let row = session.query_one("SELECT current_setting('synchronous_standby_names')", &[]).await?;
@@ -183,7 +208,7 @@ async fn wait_until_covered(local: &Local, set: &StandbySet) -> Result<(), SqlEr
     session.batch_execute("CHECKPOINT").await?;
     let row = session.query_one("SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
     let written: String = row.try_get(0)?;
-    let names: Vec<String> = set.members.iter().map(ToString::to_string).collect();
+    let names: Vec<String> = members.iter().map(ToString::to_string).collect();
     let has = "SELECT coalesce(bool_or(flush_lsn >= $1::text::pg_lsn), false) FROM pg_stat_replication \
                WHERE application_name = ANY ($2)";
     while !session.query_one(has, &[&written, &names]).await?.try_get::<_, bool>(0)? {

@@ -88,6 +88,8 @@ impl Manager {
             self.journal().record_full_copy("the primary has removed WAL that a rewind needs");
             return Err(StepError::WalRemoved);
         }
+        // `pg_rewind` leaves them if it has nothing to do. They would be in the way of new copies.
+        self.delete_copies()?;
         self.parts.volume.flush().await?;
         self.parts.volume.make_standby(&data)?;
         self.parts.volume.end_rewind()?;

@@ -36,7 +36,7 @@ impl Manager {
             message,
             draining: self.is_stopping || !matches!(self.drain, DrainState::NotRequested),
             schema_error: refused.or_else(|| self.jobs.problem.borrow().clone()),
-            pending_restart: status.probe.pending_restart
+            pending_restart: (status.probe.pending_restart || self.streams.has_unwanted_copies)
                 && status.server == self.current_server()
                 && !(status.probe.role == Role::Primary && self.parameters.lowers_limits()),
             volume: VolumeReport {

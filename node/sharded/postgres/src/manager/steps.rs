@@ -13,9 +13,11 @@ use crate::decide::{Data, Step};
 use crate::reporter::Released;
 use crate::server::{Server, kill_all};
 use crate::sql::{Local, SqlError, socket};
+use crate::streams::{DISCONNECT_CONSUMERS, copies};
 
 /// For the last checkpoint before a shutdown. See [`super::switchover`] for those that may take longer.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(20);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the topology has not named a successor after this time, there is none.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout of the last report, which releases the lease.
@@ -36,7 +38,7 @@ impl Manager {
             (Step::Initialise, _) => self.initialise().await,
             (Step::StartPrimary, _) => self.start_primary(assignment.term),
             (Step::StartStandby, _) => self.start_standby(),
-            (Step::Promote, _) => self.promote(assignment.term).await,
+            (Step::Promote, _) => self.promote(assignment).await,
             (Step::Release, _) => {
                 self.release(assignment.term).await;
                 Ok(())
@@ -74,6 +76,9 @@ impl Manager {
         if self.parts.volume.data() == Data::Promoting {
             self.parts.volume.make_standby(&data)?;
         }
+        if self.streams.is_off {
+            self.delete_copies()?;
+        }
         let server = self.spawn()?;
         self.started(server);
         Ok(())
@@ -101,7 +106,8 @@ impl Manager {
         }
     }
 
-    async fn promote(&mut self, term: u64) -> Result<(), StepError> {
+    async fn promote(&mut self, assignment: &Assignment) -> Result<(), StepError> {
+        let term = assignment.term;
         self.record_term(term)?;
         self.parts.volume.save(|saved| saved.promoting = true)?;
         if !self.parts.fence.begin_promotion(term) {
@@ -110,9 +116,13 @@ impl Manager {
 
         let started = Instant::now();
         let session = self.parts.local.connect("postgres").await?;
-        session.batch_execute("SELECT pg_promote(false)").await.map_err(SqlError::from)?;
+        let promote = format!("{}; SELECT pg_promote(false)", copies::STOP_COPYING);
+        session.batch_execute(&promote).await.map_err(SqlError::from)?;
         while session.is_standby().await? {
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if assignment.streams.as_ref().is_none_or(|streams| streams.are_ended) {
+            copies::drop_promoted(&session).await?;
         }
         // Earlier probes report a standby.
         self.server_number += 1;
@@ -167,8 +177,22 @@ impl Manager {
             if let Ok(Err(error)) = tokio::time::timeout(CHECKPOINT_TIMEOUT, checkpoint).await {
                 tracing::warn!(error = error.text(), "checkpoint before the shutdown failed");
             }
+            self.disconnect_consumers().await;
         }
         self.stop_server(serves && role != Role::Stopped).await;
+    }
+
+    async fn disconnect_consumers(&self) {
+        if !self.keeps_streams() {
+            return;
+        }
+        let disconnect = async {
+            let session = self.parts.local.connect("postgres").await?;
+            Ok::<_, SqlError>(session.batch_execute(DISCONNECT_CONSUMERS).await?)
+        };
+        if let Ok(Err(error)) = tokio::time::timeout(DISCONNECT_TIMEOUT, disconnect).await {
+            tracing::warn!(error = error.text(), "cannot end the change streams before the shutdown");
+        }
     }
 
     async fn stop_server(&mut self, cleanly: bool) {

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use quartet_client::database::Mode;
 use quartet_client::replay::{ReplaySample, ReplayWait};
+use quartet_client::streams::SlotsReport;
 use quartet_topology::message::{Duty, Id, Role};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -16,6 +18,7 @@ use super::Manager;
 use crate::decide::Step;
 use crate::reporter::Status;
 use crate::sql::{Local, Session, SqlError};
+use crate::streams::COPY_WAIT_MAX;
 
 /// Half of the pod's grace period. The rest is for the shutdown.
 const BEFORE_STOP_MAX: Duration = Duration::from_mins(5);
@@ -83,11 +86,16 @@ impl Manager {
     fn preparation(&self) -> impl Future<Output = ()> + Send + use<> {
         let local = self.parts.local.clone();
         let mut status = self.parts.status.clone();
+        let slots = self.parts.slots.clone();
         let apply_delay_ms = self.parts.inputs.borrow().settings.apply_delay_ms;
         async move {
+            let steps = async {
+                wait_for_copies(slots).await;
+                prepare(&local, apply_delay_ms).await
+            };
             tracing::info!("preparing a switchover: waiting for a checkpoint and the replicas' replay");
             let outcome = tokio::select! {
-                done = prepare(&local, apply_delay_ms) => done.map(|()| "done"),
+                done = steps => done.map(|()| "done"),
                 blocked = until_commits_block(&local) => blocked.map(|()| "commits are blocked"),
                 _ = status.wait_for(|status| !serves(status)) => Ok("the primary no longer serves"),
             };
@@ -100,6 +108,13 @@ impl Manager {
 /// A server without a lease is not probed, so it has no role.
 fn serves(status: &Status) -> bool {
     status.assignment.duty() == Duty::Lead && status.probe.role == Role::Primary
+}
+
+/// The change streams whose slots a replica lacks would end with the switchover.
+async fn wait_for_copies(mut slots: watch::Receiver<Option<SlotsReport>>) {
+    let is_over =
+        |report: &Option<SlotsReport>| !report.as_ref().is_some_and(|report| report.delays_switchover);
+    let _ = timeout(COPY_WAIT_MAX, slots.wait_for(is_over)).await;
 }
 
 async fn prepare(local: &Local, apply_delay_ms: u64) -> Result<(), SqlError> {

@@ -128,6 +128,15 @@ impl Spec {
         let is_known = self.version.as_deref().is_none_or(|version| VERSIONS.contains(&version));
         ensure!(is_known, "spec.version: must be one of {}", VERSIONS.join(", "));
 
+        if self.replication.keep_change_streams {
+            let has_failover_slots = self.version.as_deref().is_some_and(|version| version != VERSIONS[0]);
+            ensure!(has_failover_slots, "spec.replication.keepChangeStreams: needs spec.version 17 or newer");
+            ensure!(
+                self.replicas_per_shard > 0,
+                "spec.replication.keepChangeStreams: needs a replica in each shard"
+            );
+        }
+
         for (index, User { name, .. }) in self.users.iter().enumerate() {
             let is_reserved = RESERVED_USERS.contains(&name.as_str()) || name.starts_with("pg_");
             ensure!(!is_reserved, "spec.users[{index}].name: {name:?} is reserved; choose another name");

@@ -82,6 +82,7 @@ impl Spec {
             additions.add_extra_rights(&user.name, user.extra_rights());
         }
         additions.import_accept = self.import.iter().flat_map(|import| import.accept.clone()).collect();
+        additions.set_keeps_change_streams(self.replication.keep_change_streams);
         (rights, additions)
     }
 

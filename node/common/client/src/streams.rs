@@ -1,0 +1,47 @@
+//! What an instance of a ShardedDatabase reports about the slots of change streams.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{AdminError, MemberClient};
+
+/// The path of this report on the operator's port.
+pub const PATH: &str = "/v1/change-streams";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct SlotsReport {
+    /// `keepChangeStreams` is in effect in the shard.
+    pub is_kept: bool,
+    /// The slots of consumers by their names. On a replica, these are copies.
+    pub slots: BTreeMap<String, SlotState>,
+    /// The replicas that can be elected, by ordinal: whether each has every change that a consumer has seen.
+    pub electable: BTreeMap<u32, bool>,
+    /// Primary only: a planned switchover should wait, because a replica may soon have the copies that it lacks.
+    pub delays_switchover: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum SlotState {
+    /// It is valid, and is a failover slot or a finished copy.
+    Usable,
+    /// PostgreSQL has given up the WAL or the rows that it needs.
+    Invalidated,
+    /// It is no failover slot, or its copy is not finished.
+    #[serde(other)]
+    Pending,
+}
+
+impl MemberClient {
+    /// None for a manager of version 0.6.0 or older.
+    pub async fn slots(&self) -> Result<Option<SlotsReport>, AdminError> {
+        match self.ask(PATH).await {
+            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+}
