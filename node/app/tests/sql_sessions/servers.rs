@@ -70,7 +70,7 @@ impl SecondRouter {
             let address = runtime.block_on(link.to(loopback(login.port))).to_string();
             let lease_until = Instant::now() + Duration::from_hours(24);
             let primary = Some(Primary { address, lease_until, full: false });
-            Shard { term: 1, primary, sync: false, replicas: Vec::new() }
+            Shard { term: 1, primary, ..Shard::default() }
         };
         let view = watch::Sender::new(View { shards: product.shards.iter().map(shard).collect() });
         let settings = watch::Sender::new(Arc::new(pool::settings(product.shards.len())));

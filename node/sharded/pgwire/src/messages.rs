@@ -42,6 +42,7 @@ codes! {
         CommandComplete = b'C',
         CopyData = b'd',
         CopyDone = b'c',
+        CopyBothResponse = b'W',
         CopyInResponse = b'G',
         CopyOutResponse = b'H',
         DataRow = b'D',

@@ -48,22 +48,46 @@ pub fn java_arguments(folder: &Path) -> [PathBuf; 3] {
     ["-XX:TieredStopAtLevel=1".into(), "-cp".into(), jars.join("*")]
 }
 
+/// The folder with the programs of this version of PostgreSQL from conda-forge, such as `17.10`. No search for PostgreSQL
+/// finds them, so all other tests keep the system's version.
+pub fn postgres(version: &str) -> PathBuf {
+    // The server then runs as another user, which cannot read root's home.
+    let parent = if rustix::process::geteuid().is_root() { "/var/cache/quartet".into() } else { cache() };
+    let folder = once(parent.join(format!("postgresql-{version}")), |into| {
+        let create =
+            ["create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge", "--prefix"];
+        run(Command::new("micromamba")
+            .args(create)
+            .arg(into.join("server"))
+            .arg(format!("postgresql={version}")));
+    });
+    folder.join("server/bin")
+}
+
 /// The folder with the packages of a list. Another list gets another folder.
 pub fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
     let mut hasher = DefaultHasher::new();
     std::fs::read(list).unwrap_or_else(|error| panic!("{}: {error}", list.display())).hash(&mut hasher);
+    once(cache().join(format!("client-packages/{:016x}", hasher.finish())), |into| install(list, into))
+}
+
+fn cache() -> PathBuf {
     let in_home = || std::env::home_dir().unwrap().join(".cache/quartet");
-    let cache = std::env::var_os("QUARTET_CACHE").map_or_else(in_home, PathBuf::from).join("client-packages");
-    let packages = cache.join(format!("{:016x}", hasher.finish()));
-    std::fs::create_dir_all(cache).unwrap();
-    let lock = File::create(packages.with_extension("lock")).unwrap();
+    std::env::var_os("QUARTET_CACHE").map_or_else(in_home, PathBuf::from)
+}
+
+/// Fills the folder unless that was done before, also by another process.
+fn once(folder: PathBuf, install: impl FnOnce(&Path)) -> PathBuf {
+    std::fs::create_dir_all(folder.parent().unwrap()).unwrap();
+    let lock = File::create(folder.with_added_extension("lock")).unwrap();
     lock.lock().unwrap();
-    let stamp = packages.join("installed");
+
+    let stamp = folder.join("installed");
     if !stamp.is_file() {
-        std::fs::remove_dir_all(&packages).ok();
-        std::fs::create_dir(&packages).unwrap();
-        install(list, &packages);
+        std::fs::remove_dir_all(&folder).ok();
+        std::fs::create_dir(&folder).unwrap();
+        install(&folder);
         File::create(stamp).unwrap();
     }
-    packages
+    folder
 }

@@ -1,5 +1,6 @@
 //! Change streams: a consumer gets every change, or an error.
 
+mod kept;
 #[cfg(feature = "long")]
 mod long;
 

@@ -94,6 +94,15 @@ impl Topology {
         self.wait(Instant::now() + self.primary_timeout, decided).await.unwrap_or(false)
     }
 
+    /// Returns when the shard keeps change streams.
+    pub(crate) async fn until_streams_are_kept(&self, shard: u16) {
+        let are_kept =
+            |view: &View| view.shards.get(usize::from(shard)).is_some_and(|it| it.streams.is_some());
+        if self.view.clone().wait_for(are_kept).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     pub(crate) async fn is_replaced_within(&self, target: &Target, time: Duration) -> bool {
         self.wait(Instant::now() + time, || self.is_replaced(target).then_some(())).await.is_some()
     }

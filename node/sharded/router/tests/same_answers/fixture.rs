@@ -229,8 +229,7 @@ pub(crate) fn view(shards: &[Server], lease: Duration) -> View {
             lease_until: Instant::now() + lease,
             full: false,
         }),
-        sync: false,
-        replicas: Vec::new(),
+        ..Shard::default()
     };
     View { shards: shards.iter().map(shard).collect() }
 }

@@ -1,6 +1,7 @@
 //! Relays a logical replication connection to the primary of one shard.
 
 mod command;
+mod record;
 mod slots;
 mod sql;
 
@@ -13,6 +14,7 @@ use super::client::{Client, FLUSH_BYTES};
 use super::context::Context;
 use crate::shards::connection::{Credentials, QueryError, Result, ServerConnection};
 use crate::shards::rights;
+use slots::{Admission, Request};
 use sql::LastQuery;
 
 /// The startup parameter `replication`, unless it is turned off.
@@ -36,6 +38,7 @@ pub(super) async fn serve(
 
     let mut request = BytesMut::new();
     let mut relay = Relay::default();
+    let (topology, shard) = (&context.router.shards.topology, primary.target.shard);
     loop {
         client.flush().await?;
         tokio::select! {
@@ -55,11 +58,20 @@ pub(super) async fn serve(
                 }
                 if !primary.is_still_primary().await {
                     client.out.clear();
-                    return Err(SqlError::new(SqlState::CONNECTION_FAILURE, "the instance is no longer the primary").into());
+                    return Err(primary_replaced().into());
                 }
+            }
+            () = topology.until_streams_are_kept(shard), if relay.is_streaming && relay.must_start_again => {
+                let why = "terminating connection due to administrator command";
+                let hint = "Connect again. The replication slot is then protected against failovers.";
+                return Err(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why).hint(hint).into());
             }
         }
     }
+}
+
+fn primary_replaced() -> SqlError {
+    SqlError::new(SqlState::CONNECTION_FAILURE, "the instance is no longer the primary")
 }
 
 #[derive(Default)]
@@ -67,15 +79,21 @@ struct Relay {
     /// The number of queries that the primary has not answered completely.
     unanswered: usize,
     last: LastQuery,
+    is_streaming: bool,
+    /// See [`Admission::UntilKept`].
+    must_start_again: bool,
 }
 
 impl Relay {
     /// Succeeds if the query may be sent to the primary.
     async fn admit(&mut self, context: &Context, primary: &mut ServerConnection, text: &str) -> Result<()> {
+        let is_idle = self.unanswered == 0;
         if let Some((name, command)) = command::parse(text)? {
-            slots::admit(&context.router.shards, &primary.target, &context.database, &name, command).await?;
+            let request = Request { database: &context.database, name: &name, command, is_idle };
+            let admission = slots::admit(&context.router.shards, primary, &request).await?;
+            self.must_start_again = admission == Admission::UntilKept;
         }
-        self.last.prepare(primary, text, self.unanswered == 0).await?;
+        self.last.prepare(primary, text, is_idle).await?;
         self.unanswered += 1;
         Ok(())
     }
@@ -83,7 +101,9 @@ impl Relay {
     fn pass_on(&mut self, frame: &Frame<Backend>, out: &mut BytesMut) {
         if frame.tag == Backend::ReadyForQuery {
             self.unanswered = self.unanswered.saturating_sub(1);
+            self.is_streaming = false;
         }
+        self.is_streaming |= frame.tag == Backend::CopyBothResponse;
         match &self.last.advice {
             Some(advice) if frame.tag == Backend::ErrorResponse && code_of(&frame.body) == advice.code => {
                 advice.write(out);
