@@ -653,6 +653,11 @@ spec:
                       rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: replication.applyDelay must be at most 1h
                       rule: duration(self.lowerAscii().replace(' ', '')) <= duration('1h')
+                  keepChangeStreams:
+                    description: |-
+                      If true, the replication slots of change streams are copied to the replicas, so that their consumers continue after a
+                      failover or a switchover. Needs version 17 or newer, and at least one replica per shard.
+                    type: boolean
                   mode:
                     default: async
                     description: |-
@@ -1835,6 +1840,10 @@ spec:
               rule: '!has(self.users) || self.users.all(u, !has(u.alsoDatabases) || u.alsoDatabases.all(a, has(self.databases) && self.databases.exists(d, d.name == a)))'
             - message: replication.mode sync needs replicasPerShard of at least 1
               rule: self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1
+            - message: replication.keepChangeStreams needs replicasPerShard of at least 1
+              rule: '!(has(self.replication.keepChangeStreams) && self.replication.keepChangeStreams) || self.replicasPerShard >= 1'
+            - message: replication.keepChangeStreams needs version 17 or newer; to upgrade, set version and moves.enabled
+              rule: '!(has(self.replication.keepChangeStreams) && self.replication.keepChangeStreams) || self.version != ''15'''
             - message: 'sharding: shard must be less than shards: they are numbered from 0'
               rule: '!has(self.sharding) || self.sharding.all(s, (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))'
             - message: shards is immutable unless moves.enabled is true, which moves the data to new shards

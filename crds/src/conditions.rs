@@ -50,6 +50,7 @@ words! {
         Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects. A missing Secret counts only after two minutes.",
         Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
         VolumesCannotGrow: "With `storage.maxSize`: a volume cannot [grow](operations.md#let-volumes-grow). Absent otherwise. Ready does not depend on it.",
+        ChangeStreamsProtected: "ShardedDatabase with `replication.keepChangeStreams`: every [change stream](sharded-database/change-data-capture.md) would continue after a failover. Ready does not depend on it.",
     }
 }
 
@@ -258,6 +259,18 @@ words! {
             => "See [A replica has stalled](operations.md#a-replica-has-stalled).",
         RequestsFailing: "Requests of clients keep failing or hanging for another cause. Ready stays True."
             => "See [Requests keep failing](operations.md#requests-keep-failing).",
+        NoSlots: "No consumer has created a replication slot.",
+        SlotsCopied: "Every replica that can be elected has a copy of every replication slot.",
+        NoReplica: "A shard has replication slots, but no replica that could continue their streams."
+            => "See [When a slot is not protected](sharded-database/change-data-capture.md#when-a-slot-is-not-protected).",
+        WaitingForConsumer: "A replication slot can be copied only after its consumer has connected and confirmed newer changes."
+            => "See [When a slot is not protected](sharded-database/change-data-capture.md#when-a-slot-is-not-protected).",
+        VolumeFull: "Replication slots are not copied while the volume of their primary is full."
+            => "See [A full shard](sharded-database/sizing.md#a-full-shard).",
+        SlotInvalidated: "A consumer has fallen too far behind, and its replication slot can no longer be read."
+            => "Drop the slot, and let the consumer take a new snapshot.",
+        NotInEffect: "`replication.keepChangeStreams` is not in effect yet."
+            => "See [When a slot is not protected](sharded-database/change-data-capture.md#when-a-slot-is-not-protected).",
     }
 }
 

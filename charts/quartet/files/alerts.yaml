@@ -431,6 +431,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a change stream has lost its WAL"
+      - alert: QuartetChangeStreamUnprotected
+        expr: |-
+          max by (kind, resource_namespace, resource) (quartet_condition{condition="ChangeStreamsProtected", status="False"}) == 1
+        for: 15m
+        labels: {severity: warning, namespace: "{{ $labels.resource_namespace }}"}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: a change stream would not survive a failover"
       - alert: QuartetReplicaLag
         # A measured lag can be an eighth too high. A replica that is being copied or catches up does not stream yet.
         expr: |-

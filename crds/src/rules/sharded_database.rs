@@ -75,6 +75,15 @@ fn synchronous_replication_needs_a_replica() {
 }
 
 #[test]
+fn kept_change_streams_need_a_replica_and_version_17() {
+    let spec = |version, replicas, keeps| json!({"version": version, "replicasPerShard": replicas, "replication": {"keepChangeStreams": keeps}});
+    KIND.accepts(&spec("17", 1, true));
+    KIND.accepts(&spec("15", 0, false));
+    KIND.refuses(&spec("15", 1, true), "keepChangeStreams needs version 17");
+    KIND.refuses(&spec("18", 0, true), "keepChangeStreams needs replicasPerShard");
+}
+
+#[test]
 fn the_version_and_the_locale_stay() {
     KIND.accepts(&json!({"version": "18"}));
     KIND.refuses_update(&json!({"version": "17"}), &json!({"version": "15"}), "version is immutable");

@@ -23,6 +23,8 @@ pub use status::{
     CONDITIONS, InstanceRole, InstanceStatus, PrimaryChange, ShardStatus, ShardedDatabaseStatus,
 };
 
+const KEEPS_STREAMS: &str = "(has(self.replication.keepChangeStreams) && self.replication.keepChangeStreams)";
+
 /// Sharded PostgreSQL with replicas, behind routers.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -66,6 +68,10 @@ pub use status::{
     validation = Access::also_databases_rule(),
     validation = Rule::new("self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1")
         .message("replication.mode sync needs replicasPerShard of at least 1"),
+    validation = Rule::new(format!("!{KEEPS_STREAMS} || self.replicasPerShard >= 1"))
+        .message("replication.keepChangeStreams needs replicasPerShard of at least 1"),
+    validation = Rule::new(format!("!{KEEPS_STREAMS} || self.version != '15'"))
+        .message("replication.keepChangeStreams needs version 17 or newer; to upgrade, set version and moves.enabled"),
     validation = Rule::new("!has(self.sharding) || self.sharding.all(s, \
         (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))")
         .message("sharding: shard must be less than shards: they are numbered from 0"),
@@ -230,6 +236,10 @@ pub struct ReplicationSpec {
     #[x_kube(validation = Rule::new("duration(self) <= duration('1h')")
         .message("replication.applyDelay must be at most 1h"))]
     pub apply_delay: Duration,
+    /// If true, the replication slots of change streams are copied to the replicas, so that their consumers continue after a
+    /// failover or a switchover. Needs version 17 or newer, and at least one replica per shard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_change_streams: bool,
 }
 
 fn no_delay() -> Duration {
@@ -238,7 +248,7 @@ fn no_delay() -> Duration {
 
 impl Default for ReplicationSpec {
     fn default() -> Self {
-        Self { mode: ReplicationMode::default(), apply_delay: no_delay() }
+        Self { mode: ReplicationMode::default(), apply_delay: no_delay(), keep_change_streams: false }
     }
 }
 

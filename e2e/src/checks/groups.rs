@@ -82,6 +82,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "postgres-tests/transfers", never_in_turn: "servers::shard::transfers::";
     "postgres-tests/elections": "servers::shard::elections::", "servers::shard::rebuild::";
     "postgres-tests/space": "servers::shard::space::", "servers::shard::streams::";
+    "postgres-tests/kept-streams", never_in_turn: "servers::shard::streams::kept::";
     "postgres-tests/recovery": "servers::shard::recovery::";
     "postgres-backup-tests", never_in_turn: "servers::shard::backups::", "servers::shard::postgis::";
     "postgres-differential-tests": "servers::shard::backups::differential::";

@@ -35,6 +35,7 @@ use crate::{
     children::{Parent, hash, secrets::value},
     failure::Failure,
     kube::Context,
+    members::support::Support,
     members::{
         Members,
         observe::{TOKEN, ask_each, member_client, secrets},
@@ -76,8 +77,8 @@ pub struct Seen {
     reports: Option<BTreeMap<u16, Report>>,
     /// The report of [`View::checker`].
     checks: Checks,
-    support: options::Support,
-    differential_support: options::Support,
+    support: Support,
+    differential_support: Support,
     /// None for a member that does not know standbys.
     standby: BTreeMap<u16, Option<PromotionReport>>,
 }

@@ -3,11 +3,8 @@
 //! Their safety does not depend on what the members answer, because an older one can start at any time: see
 //! [`ExtendedTarget::for_released`].
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use futures::future;
-use kube::ResourceExt;
-use quartet_client::about::About;
 use quartet_client::additions::{self, Additions};
 use quartet_client::backup::options::{ExtendedTarget, RequestStyle, TargetOptions};
 use quartet_crds::{
@@ -18,7 +15,10 @@ use quartet_crds::{
 use super::{Seen, View};
 use crate::{
     kube::Context,
-    members::{Members, observe::ask_all},
+    members::{
+        Members,
+        support::{self, Support},
+    },
     reconcile::Fault,
     spec::faults::fault,
 };
@@ -27,17 +27,6 @@ use crate::{
 const LEVEL: u32 = 3;
 /// The first level that knows differential backups.
 const DIFFERENTIAL_LEVEL: u32 = 4;
-
-/// Whether the members know the options.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Support {
-    /// They were not asked, or some have not answered.
-    #[default]
-    Unknown,
-    All,
-    /// The pod of a member that does not.
-    Lacking(String),
-}
 
 impl Seen {
     /// Follows [`Self::ask`]. `all`: every StatefulSet of the resource.
@@ -49,37 +38,9 @@ impl Seen {
             return;
         }
 
-        let mut asked = Vec::new();
-        for members in all {
-            asked.push(ask_all(ctx, members, |member| async move { member.about().await }));
-        }
-        let answers = future::join_all(asked).await;
+        let answers = support::ask(ctx, all).await;
         self.support = Support::of(LEVEL, all, &answers);
         self.differential_support = Support::of(DIFFERENTIAL_LEVEL, all, &answers);
-    }
-}
-
-impl Support {
-    fn of(level: u32, all: &[&Members], answers: &[BTreeMap<u16, About>]) -> Self {
-        let mut is_complete = answers.iter().any(|answers| !answers.is_empty());
-        for (members, answers) in all.iter().zip(answers) {
-            let is_old = |ordinal: &u16| answers.get(ordinal).is_some_and(|about| about.level < level);
-            if let Some((_, pod)) = members.pods.iter().find(|(ordinal, _)| is_old(ordinal)) {
-                return Self::Lacking(pod.name_any());
-            }
-            let mut expected = (0..members.live_replicas().unwrap_or(0)).chain(members.pods.keys().copied());
-            is_complete &= expected.all(|ordinal| answers.contains_key(&ordinal));
-        }
-        if is_complete { Self::All } else { Self::Unknown }
-    }
-
-    /// Whether an option may be on. A member that does not answer changes nothing.
-    fn allows(&self, was_on: bool) -> bool {
-        match self {
-            Self::All => true,
-            Self::Unknown => was_on,
-            Self::Lacking(_) => false,
-        }
     }
 }
 

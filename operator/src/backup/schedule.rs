@@ -11,12 +11,13 @@ use quartet_crds::{
     duration::Duration,
 };
 
-use super::{
-    Decision, Seen, View,
-    options::{self, Support},
-    time,
+use super::{Decision, Seen, View, options, time};
+use crate::{
+    members::{pods::is_ready, support::Support},
+    names,
+    reconcile::Fault,
+    spec::faults,
 };
-use crate::{members::pods::is_ready, names, reconcile::Fault, spec::faults};
 
 /// After the first failure. It doubles with each further one.
 const FIRST_PAUSE: SignedDuration = SignedDuration::from_secs(15);

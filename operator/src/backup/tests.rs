@@ -16,7 +16,8 @@ use quartet_crds::{
 };
 use serde_json::{Value, json};
 
-use super::{Decision, Seen, View, complete, faults, options::Support};
+use super::{Decision, Seen, View, complete, faults};
+use crate::members::support::Support;
 use crate::{
     children::{
         Parent,

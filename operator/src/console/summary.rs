@@ -12,7 +12,7 @@ use super::{
 use crate::{galera_cluster, names, sharded_database, storage_cluster, sync_cluster};
 
 /// The conditions that people should know of, each with the status that makes it so.
-const NOTICED: [(&str, &str); 13] = [
+const NOTICED: [(&str, &str); 14] = [
     ("Ready", "False"),
     ("Ready", "Unknown"),
     ("Accepted", "False"),
@@ -24,6 +24,7 @@ const NOTICED: [(&str, &str); 13] = [
     ("Importing", "True"),
     ("WriterRequired", "True"),
     ("VolumesCannotGrow", "True"),
+    ("ChangeStreamsProtected", "False"),
     ("QuorumAtRisk", "True"),
     ("OldStorageClass", "True"),
 ];

@@ -11,6 +11,7 @@ pub mod observe;
 pub mod pods;
 pub(crate) mod resize;
 pub mod rollout;
+pub mod support;
 pub mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -28,6 +28,7 @@ const FIELDS: &[(&str, u32)] = &[
     ("moves.maxPause", 1),
     ("moves.preview", 1),
     ("recovery.replaceAfter", 3),
+    ("replication.keepChangeStreams", 5),
     ("restore.s3.addressing=virtualHost", 3),
     ("users.access", 1),
     ("users.access=granted", 2),

@@ -16,6 +16,7 @@ pub mod secrets;
 pub mod settings;
 mod standby;
 pub mod status;
+pub mod streams;
 pub mod survey;
 pub mod switchover;
 mod users;

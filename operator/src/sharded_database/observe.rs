@@ -18,6 +18,7 @@ use super::{
     LABEL, ROUTER,
     moves::{self, Moves},
     shard,
+    streams::{self, Streams},
     survey::{self, Survey},
 };
 use crate::{
@@ -40,6 +41,7 @@ pub struct Observed {
     pub user_secrets: BTreeMap<String, Secret>,
     /// Why routers cannot serve clients, by their ordinals.
     pub router_problems: BTreeMap<u16, String>,
+    pub streams: Streams,
 }
 
 impl Observed {
@@ -110,7 +112,10 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
         moves.reports = Box::pin(reports).await.into_values().collect();
     }
     let router_problems = Box::pin(router_problems(ctx, &routers)).await;
-    Ok(Observed { routers, shards, moves, own_secrets, user_secrets, router_problems })
+    let streams = Streams::default();
+    let mut seen = Observed { routers, shards, moves, own_secrets, user_secrets, router_problems, streams };
+    seen.streams = Box::pin(streams::observe(ctx, spec, &seen)).await;
+    Ok(seen)
 }
 
 /// Other conditions report the routers that do not answer. Older routers cannot tell.

@@ -12,7 +12,7 @@ use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
     Call, Observed, Plan, Shard, hibernation, instances, moves, recorded, replay, routers, secrets, settings,
-    survey, switchover, validate::Valid,
+    streams, survey, switchover, validate::Valid,
 };
 use crate::{
     children::{
@@ -331,7 +331,9 @@ fn children(
         if valid.spec.common.hibernated && !valid.follows() {
             hibernation::wait_for_replica(plan, shard, inputs.now);
         }
-        replay::wait(plan, valid, number, shard, inputs.now);
+        let serves = valid.generation == seen.moves.serving(&valid.spec).generation.unsigned_abs();
+        let lacks_copies = serves && streams::delays_switchover(seen, number);
+        replay::wait(plan, valid, number, shard, lacks_copies, inputs.now);
         plan.apply.extend(restore_labels(&set, members));
         plan.apply
             .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));

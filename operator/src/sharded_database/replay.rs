@@ -21,8 +21,16 @@ use crate::{
 /// Annotation of a shard's StatefulSet: a [`ReplayWait`], until the switchover begins.
 const WAIT: &str = "quartet.dev/replay-wait";
 
-/// Takes the switchover of this shard out of the plan while it has to wait.
-pub(super) fn wait(plan: &mut Plan, valid: &Valid, number: u16, shard: &Shard, now: Timestamp) -> Option<()> {
+/// Takes the switchover of this shard out of the plan while it has to wait. `lacks_copies`: it must first wait for
+/// copies of the slots of change streams.
+pub(super) fn wait(
+    plan: &mut Plan,
+    valid: &Valid,
+    number: u16,
+    shard: &Shard,
+    lacks_copies: bool,
+    now: Timestamp,
+) -> Option<()> {
     let set = valid.shard(number).name;
     let primary = shard.primary().filter(|primary| !primary.draining)?;
     let pod = names::member(&set, u16::try_from(primary.ordinal).ok()?);
@@ -32,6 +40,15 @@ pub(super) fn wait(plan: &mut Plan, valid: &Valid, number: u16, shard: &Shard, n
     let drains = |call: &Call| is_requested && matches!(call, Call::Drain { shard, .. } if *shard == number);
     if !plan.delete.iter().any(deletes) && !plan.calls.iter().any(drains) {
         return None;
+    }
+    let hold = |plan: &mut Plan, awaited: String| {
+        plan.delete.retain(|deletion| !deletes(deletion));
+        plan.calls.retain(|call| !drains(call));
+        plan.message = format!("Waiting for {awaited} before a switchover. {pod} serves meanwhile.");
+        Some(())
+    };
+    if lacks_copies {
+        return hold(plan, "the replicas to copy the slots of change streams".to_owned());
     }
 
     let replicas = shard.reports.iter().filter(|(_, report)| report.state == InstanceState::Standby);
@@ -51,13 +68,7 @@ pub(super) fn wait(plan: &mut Plan, valid: &Valid, number: u16, shard: &Shard, n
         return None;
     }
 
-    plan.delete.retain(|deletion| !deletes(deletion));
-    plan.calls.retain(|call| !drains(call));
-    plan.message = format!(
-        "Waiting for {} to replay its WAL before a switchover. {pod} serves meanwhile.",
-        names::member(&set, *slowest)
-    );
-    Some(())
+    hold(plan, format!("{} to replay its WAL", names::member(&set, *slowest)))
 }
 
 pub(super) fn recorded(shard: &Shard) -> Option<ReplayWait> {

@@ -33,16 +33,17 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
         .console
         .iter()
         .flat_map(|user| [USER, ACTIVITY_USER].map(|name| (name.to_owned(), text(&user.password))));
-    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(settings(valid));
+    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(settings(valid, seen));
     let data: BTreeMap<String, ByteString> =
         users.chain(own).chain(super::import::file(valid, seen)).collect();
     secret(&valid.parent, name, data, live)
 }
 
 /// The files of settings that are in the Secret of passwords.
-fn settings(valid: &Valid) -> Vec<(String, ByteString)> {
+fn settings(valid: &Valid, seen: &Observed) -> Vec<(String, ByteString)> {
     let (released, mut added) = super::users::rights(&valid.spec);
     added.import_accept = valid.spec.import.iter().flat_map(|import| import.accept.clone()).collect();
+    added.set_keeps_change_streams(super::streams::is_on(valid, seen));
 
     let released = (!released.is_empty()).then(|| serde_json::json!(released).to_string());
     let files = [(rights::FILE, released), (additions::FILE, added.text())];

@@ -13,7 +13,7 @@ use quartet_crds::{
     },
 };
 
-use super::{Observed, Shard, ShardedDatabases, Valid, plan, recorded};
+use super::{Observed, Shard, ShardedDatabases, Valid, plan, recorded, streams};
 use crate::{
     names,
     plan::list,
@@ -84,6 +84,9 @@ pub fn status(
             .map(|(number, shard)| of_shard(valid.shard(number).name, shard, &before))
             .collect();
         after.version = Some(valid.spec.version.clone());
+        if observed.iter().all(|condition| condition.r#type != Type::ChangeStreamsProtected) {
+            after.conditions.retain(|condition| condition.type_ != Type::ChangeStreamsProtected.as_str());
+        }
     }
     limit_updates(after, &before, inputs.now)
 }
@@ -225,6 +228,7 @@ fn observations(
     [Some(accepted), Some(shared.progressing()), available, degraded, ready]
         .into_iter()
         .chain(rest)
+        .chain([streams::condition(valid, seen)])
         .chain([Some(moving), seen.moves.import.condition(&valid.spec, verdict.inputs.now)])
         .flatten()
         .collect()

@@ -6,6 +6,7 @@ mod health;
 mod moves;
 mod rebuild;
 mod standby;
+mod streams;
 mod users;
 
 use std::collections::BTreeMap;
@@ -74,6 +75,7 @@ fn nothing(shards: usize) -> Observed {
         own_secrets: BTreeMap::new(),
         user_secrets: BTreeMap::new(),
         router_problems: BTreeMap::new(),
+        streams: super::streams::Streams::default(),
     }
 }
 

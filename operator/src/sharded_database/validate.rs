@@ -96,6 +96,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     all.extend(faults::of_service("spec.service", spec.service.as_ref()));
     all.extend(of_reserved_names(spec));
     all.extend(of_users(spec));
+    all.extend(super::streams::fault_of_parameters(spec));
     all.extend(super::users::fault_of_owners(spec));
     all.extend(standby::refuse_move(obj, &seen.moves.record).or_else(|| seen.moves.fault(spec)));
     all.extend(seen.moves.import.fault(spec));

@@ -3,6 +3,7 @@
 mod import;
 mod life;
 mod settings;
+mod streams;
 
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
     "sharded-import" = import::run, on_kind, no_faults:
         "an import from a plain PostgreSQL with TLS, under writes: equal rows, and nothing is left there";
+    "sharded-change-streams" = streams::run, server(POSTGRES_17), on_kind, no_faults:
+        "the manual's change stream gets every row through a rolling update; turning the field off removes its copies";
     "sharded-whole-life-17" = life::whole_life, server(POSTGRES_17), on_kind:
         "the whole life with PostgreSQL 17";
     "sharded-postgres-17" = settings::run, server(POSTGRES_17), on_kind, no_faults:

@@ -448,6 +448,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuartetVolumesCannotGrow",severity="warning",namespace="shop"}', value: 1}
 
+  - name: the slot of a change stream is not copied
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'quartet_condition{kind="shardeddatabase",namespace="ops",resource_namespace="shop",resource="demo",condition="ChangeStreamsProtected",status="False",reason="WaitingForConsumer"}', values: '1x60'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="QuartetChangeStreamUnprotected",severity="warning",namespace="shop"}', value: 1}
+
   - name: an expansion fails for some minutes
     interval: 1m
     input_series:

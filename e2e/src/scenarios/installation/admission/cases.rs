@@ -319,6 +319,8 @@ pub(super) fn sharded_database() -> Cases {
             (json!({"storage": {"size": "256Mi"}}), "storage.size must be at least 512Mi"),
             (json!({"replication": {"applyDelay": "2h"}}), "replication.applyDelay must be at most 1h"),
             (json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}), "replication.mode sync needs"),
+            (json!({"version": "15", "replication": {"keepChangeStreams": true}}), "replication.keepChangeStreams needs version 17"),
+            (json!({"version": "17", "replicasPerShard": 0, "replication": {"keepChangeStreams": true}}), "replication.keepChangeStreams needs replicasPerShard"),
             (json!({"reads": {"maxLag": "soon"}}), NO_DURATION),
             (json!({"reads": {"from": "any"}}), "one of primary, replica"),
             (json!({"replication": {"mode": "quorum"}}), "one of async, sync"),
