@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quartet_backup::Backups;
 use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
@@ -14,7 +14,7 @@ use quartet_serve::server::{Bounded, ListenError, Server};
 use quartet_supervise::Children;
 use quartet_topology::client::{TopologyClient, TopologyError};
 use quartet_topology::message::Id;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::archive::{ArchiveCounts, Archiver, Instance};
@@ -118,12 +118,39 @@ pub async fn run_with_shared_memory(
     stops: watch::Receiver<u32>,
     shared_memory: Option<PathBuf>,
 ) -> Result<(), RunError> {
+    let children = adopt_children(supervisor);
+    // Bind the ports first, so that errors are reported before anything is changed.
+    let ports = bind_ports(&options).await?;
+    let opened = open_state(&options, children).await?;
+    let (manager_parts, task_parts, channels) =
+        build_parts(Arc::new(options), opened, inputs, stops, shared_memory)?;
+    let servers = serve(ports, &manager_parts, &task_parts, channels);
+    // Not the reporter's client, whose connections must stay on its own thread.
+    let topology = TopologyClient::with_security(manager_parts.options.security.clone())?;
+    let manager = Manager::new(manager_parts);
+    let tasks = start_tasks(task_parts, topology)?;
+
+    Box::pin(manager.run()).await;
+
+    shut_down(tasks, servers).await;
+    Ok(())
+}
+
+fn adopt_children(supervisor: Supervisor) -> Children {
     let children = Children::default();
     if supervisor == Supervisor::FirstProcess {
         children.adopt();
         tokio::spawn(children.clone().reap());
     }
-    // Bind the ports first, so that errors are reported before anything is changed.
+    children
+}
+
+struct Ports {
+    http: Bounded,
+    admin: Option<OperatorPort>,
+}
+
+async fn bind_ports(options: &Options) -> Result<Ports, RunError> {
     let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?;
     let admin = match &options.admin {
         Some(admin) => {
@@ -131,15 +158,56 @@ pub async fn run_with_shared_memory(
         }
         None => None,
     };
+    Ok(Ports { http, admin })
+}
+
+/// The installed PostgreSQL with its volume, its socket and the fence around its processes.
+struct Opened {
+    children: Children,
+    programs: Programs,
+    volume: Volume,
+    local: Local,
+    fence: Fence,
+}
+
+async fn open_state(options: &Options, children: Children) -> Result<Opened, RunError> {
     let programs = Programs::find(options.bin_dir.as_deref())?;
     let volume = Volume::open(&options.data, programs.clone(), &children).await?;
     let local = prepare_socket(&options.run_dir, options.listen.port(), &programs)?;
     let fence = Fence::new(volume.pgdata()).map_err(RunError::Thread)?;
-    let options = Arc::new(options);
+    Ok(Opened { children, programs, volume, local, fence })
+}
+
+/// What runs beside the manager.
+struct TaskParts {
+    reporter: Reporter,
+    streams: SlotKeeper,
+    archiver: Archiver,
+    checks: Checks,
+}
+
+/// The routes' ends of the manager's channels.
+struct Channels {
+    report: watch::Receiver<InstanceReport>,
+    drain: watch::Sender<Option<Instant>>,
+    /// The revision of the certificates that the server has.
+    revision: watch::Receiver<String>,
+}
+
+fn build_parts(
+    options: Arc<Options>,
+    opened: Opened,
+    inputs: watch::Receiver<Inputs>,
+    stops: watch::Receiver<u32>,
+    shared_memory: Option<PathBuf>,
+) -> Result<(Parts, TaskParts, Channels), RunError> {
+    let Opened { children, programs, volume, local, fence } = opened;
     let (facts_sender, facts) = watch::channel(Facts { system: volume.inspect()?.1, ..Facts::default() });
     let (status_sender, status) = watch::channel(Status::default());
     let (drain, drain_until) = watch::channel(None);
     let (report_sender, report) = watch::channel(initial_report(&options));
+    let (applied, revision) = watch::channel(String::new());
+
     let saved = volume.saved();
     let archiver = Archiver {
         options: Arc::clone(&options),
@@ -166,6 +234,7 @@ pub async fn run_with_shared_memory(
         status: status.clone(),
         report: watch::Sender::default(),
     };
+
     let restore = RestoreState::open(Arc::clone(&options))?;
     let reporter = Reporter {
         options: Arc::clone(&options),
@@ -180,25 +249,8 @@ pub async fn run_with_shared_memory(
         fence: fence.clone(),
         local: local.clone(),
     };
-    let state = ServiceState::new(&archiver, report, drain, checks.findings.clone());
-    let mut serving = vec![Server::start(http, service::router(state.clone()))];
-    let (applied, revision) = watch::channel(String::new());
-    serving.extend(admin.map(|port| {
-        let more = archiver
-            .routes()
-            .merge(restore.route())
-            .merge(streams.route())
-            .merge(contents::route(options.data.clone()))
-            .merge(options.backups.journal().route());
-        let router = service::admin(state, more, port.token_file.clone());
-        port.serve_with(router, move || revision.borrow().clone())
-    }));
-    let plain = tls::end_plain_sessions(local.clone(), options.security.clone());
-    let slots = slots::keep(local.clone(), options.ordinal, inputs.clone(), status.clone());
-    // Not the reporter's client, whose connections must stay on its own thread.
-    let topology = TopologyClient::with_security(options.security.clone())?;
-    let addresses = tunnel::remember_instances(Arc::clone(&options), topology, inputs.clone());
-    let manager = Manager::new(Parts {
+
+    let parts = Parts {
         options,
         shared_memory,
         programs,
@@ -216,20 +268,57 @@ pub async fn run_with_shared_memory(
         report: report_sender,
         slots: streams.report.subscribe(),
         applied,
-    });
-    // Aborted when this function returns or is dropped.
-    let mut reporting = JoinSet::new();
+    };
+    Ok((parts, TaskParts { reporter, streams, archiver, checks }, Channels { report, drain, revision }))
+}
+
+fn serve(ports: Ports, manager_parts: &Parts, task_parts: &TaskParts, channels: Channels) -> Vec<Server> {
+    let TaskParts { streams, archiver, checks, .. } = task_parts;
+    let Channels { report, drain, revision } = channels;
+    let state = ServiceState::new(archiver, report, drain, checks.findings.clone());
+
+    let mut servers = vec![Server::start(ports.http, service::router(state.clone()))];
+    if let Some(port) = ports.admin {
+        let more = archiver
+            .routes()
+            .merge(manager_parts.restore.route())
+            .merge(streams.route())
+            .merge(contents::route(manager_parts.options.data.clone()))
+            .merge(manager_parts.options.backups.journal().route());
+        let router = service::admin(state, more, port.token_file.clone());
+        servers.push(port.serve_with(router, move || revision.borrow().clone()));
+    }
+    servers
+}
+
+/// The tasks end when this is dropped, the reporter first.
+struct Tasks {
+    _reporter: oneshot::Sender<()>,
+    _others: JoinSet<()>,
+}
+
+fn start_tasks(parts: TaskParts, topology: TopologyClient) -> Result<Tasks, RunError> {
+    let TaskParts { reporter, streams, archiver, checks } = parts;
+    let options = &archiver.options;
+    let plain = tls::end_plain_sessions(streams.local.clone(), options.security.clone());
+    let slots =
+        slots::keep(streams.local.clone(), options.ordinal, streams.inputs.clone(), streams.status.clone());
+    let addresses = tunnel::remember_instances(Arc::clone(options), topology, streams.inputs.clone());
+
     let reporter = reporter.spawn().map_err(RunError::Thread)?;
-    reporting.spawn(slots);
-    reporting.spawn(streams.run());
-    reporting.spawn(plain);
-    reporting.spawn(addresses);
-    reporting.spawn(archiver.run());
-    reporting.spawn(checks.run());
-    Box::pin(manager.run()).await;
-    drop((reporter, reporting));
-    futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;
-    Ok(())
+    let mut others = JoinSet::new();
+    others.spawn(slots);
+    others.spawn(streams.run());
+    others.spawn(plain);
+    others.spawn(addresses);
+    others.spawn(archiver.run());
+    others.spawn(checks.run());
+    Ok(Tasks { _reporter: reporter, _others: others })
+}
+
+async fn shut_down(tasks: Tasks, servers: Vec<Server>) {
+    drop(tasks);
+    futures::future::join_all(servers.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;
 }
 
 fn prepare_socket(run_dir: &Path, port: u16, programs: &Programs) -> Result<Local, RunError> {
