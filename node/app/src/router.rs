@@ -10,6 +10,7 @@ use clap::Args;
 use quartet_findings::Findings;
 use quartet_router::inputs::{Inputs, Requests, Sources};
 use quartet_router::{BackupCoordinator, BackupOptions, Mover};
+use quartet_serve::server::Server;
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
 
@@ -64,11 +65,46 @@ pub(crate) struct Router {
 }
 
 pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
+    let addresses = Addresses { postgres: router.postgres, http: router.http, shard_base: router.shard_base };
+
+    let opened = open_state(router)?;
+    let (shared, topology_parts) = build_parts(opened, stops()?)?;
+    start_tasks(&shared);
+    let (member, probes) = Box::pin(start_topology(&shared, topology_parts, addresses.http)).await?;
+    raise_file_limit();
+    let clients = serve(&shared, addresses).await?;
+
+    if let Some(member) = member {
+        member.serve_until(shared.member_stops.clone()).await?;
+    }
+
+    shut_down(probes, clients).await
+}
+
+#[derive(Clone, Copy)]
+struct Addresses {
+    postgres: SocketAddr,
+    http: SocketAddr,
+    shard_base: Option<u16>,
+}
+
+/// The arguments, and the files that they name.
+struct Opened {
+    requests: watch::Receiver<Requests>,
+    inputs: watch::Receiver<Inputs>,
+    backups: BackupOptions,
+    settings: quartet_member::Settings,
+    options: quartet_router::Options,
+    token_file: PathBuf,
+}
+
+fn open_state(router: Router) -> anyhow::Result<Opened> {
     quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| router.passwords.clone());
     let paths = (router.settings.clone(), router.passwords.clone());
     let requests = files::follow(move || Requests::read(&paths.0, &paths.1))?;
     let sources = Sources { settings: router.settings, token: router.topology_token_file.clone() };
     let inputs = files::follow(move || sources.inputs())?;
+
     let access = mapped(inputs.clone(), |inputs| inputs.access.clone());
     let backups = BackupOptions {
         backups: router.backups.follow(&router.member)?.unwrap_or_default(),
@@ -77,55 +113,112 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
         ordinal: router.member.id,
         access,
     };
-    let member = router.member.settings("topology".into(), router.http, 1, None)?;
+
+    let settings = router.member.settings("topology".into(), router.http, 1, None)?;
     let options = quartet_router::Options {
         passwords: router.passwords,
         max_connections: router.max_connections,
         primary_within: PRIMARY_WITHIN,
-        security: member.security.clone(),
+        security: settings.security.clone(),
     };
-    let drain = member.drain_timeout;
-    let stops = stops()?;
-    // Other routers are only clients of the topology.
-    let count = inputs.borrow().settings.topology.len();
-    let (votes, is_alone) = (usize::from(member.ordinal) < count, count == 1);
-    let mover = Mover::start_with(options, inputs.clone(), requests, votes)?;
-    let (proxy, late_stops) = (mover.router.clone(), delayed(stops.clone()));
-    let measured = proxy.clone();
-    let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
+    Ok(Opened { requests, inputs, backups, settings, options, token_file: router.topology_token_file })
+}
+
+/// What several steps use.
+struct Shared {
+    proxy: Arc<quartet_router::Router>,
+    inputs: watch::Receiver<Inputs>,
+    backups: BackupOptions,
+    coordinator: BackupCoordinator,
+    /// Whether this router is a member of the topology. Other routers are only its clients.
+    is_voter: bool,
+    drain: Duration,
+    client_stops: watch::Receiver<u32>,
+    member_stops: watch::Receiver<u32>,
+}
+
+/// What only [`start_topology`] needs.
+struct TopologyParts {
+    settings: quartet_member::Settings,
+    token_file: PathBuf,
+    mover: Arc<Mover>,
+}
+
+fn build_parts(opened: Opened, stops: watch::Receiver<u32>) -> anyhow::Result<(Shared, TopologyParts)> {
+    let Opened { requests, inputs, backups, settings, options, token_file } = opened;
+    let voter_count = inputs.borrow().settings.topology.len();
+    let is_voter = usize::from(settings.ordinal) < voter_count;
+    let is_only_voter = voter_count == 1;
+
+    let mover = Mover::start_with(options, inputs.clone(), requests, is_voter)?;
+    let proxy = mover.router.clone();
+
+    let client_stops = delayed(stops.clone());
+    // Without other members, the primaries keep their leases only while this one runs.
+    let member_stops = if is_only_voter { client_stops.clone() } else { stops };
+
     let coordinator = BackupCoordinator::new(proxy.clone(), backups.clone())?.following(inputs.clone());
-    tokio::spawn(coordinator.clone().run(votes));
-    let reachability = reachability_routes(proxy.clone());
-    let (member, probes) = if votes {
-        let (token_file, admin) = (
-            router.topology_token_file,
-            backup_routes(&backups, coordinator).merge(reachability).merge(move_routes(mover)),
-        );
-        let member = quartet_topology::start_with_routes(member, token_file, metrics, admin).await?;
-        proxy.report_to(member.findings());
-        (Some(member), Vec::new())
+    let drain = settings.drain_timeout;
+    let shared = Shared { proxy, inputs, backups, coordinator, is_voter, drain, client_stops, member_stops };
+    Ok((shared, TopologyParts { settings, token_file, mover }))
+}
+
+fn start_tasks(shared: &Shared) {
+    tokio::spawn(shared.coordinator.clone().run(shared.is_voter));
+}
+
+/// A voter starts its member of the topology. Any other router starts the servers that replace the member's.
+async fn start_topology(
+    shared: &Shared,
+    parts: TopologyParts,
+    http: SocketAddr,
+) -> anyhow::Result<(Option<quartet_member::Running>, Vec<Server>)> {
+    let TopologyParts { settings, token_file, mover } = parts;
+    let measured = shared.proxy.clone();
+    let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
+    let reachability = reachability_routes(shared.proxy.clone());
+
+    if shared.is_voter {
+        let backups = backup_routes(&shared.backups, shared.coordinator.clone());
+        let admin = backups.merge(reachability).merge(move_routes(mover));
+        let member = quartet_topology::start_with_routes(settings, token_file, metrics, admin).await?;
+        shared.proxy.report_to(member.findings());
+        Ok((Some(member), Vec::new()))
     } else {
         let admin = reachability.merge(progress_routes(mover));
-        (None, ports_without_member(&proxy, &member, router.http, metrics, admin).await?)
-    };
+        let probes = ports_without_member(&shared.proxy, &settings, http, metrics, admin).await?;
+        Ok((None, probes))
+    }
+}
+
+fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
+}
 
+/// Opens the ports for PostgreSQL clients.
+async fn serve(shared: &Shared, addresses: Addresses) -> anyhow::Result<JoinSet<std::io::Result<()>>> {
+    let Shared { proxy, inputs, client_stops, .. } = shared;
     let runtime = client_threads()?;
     let mut clients = JoinSet::new();
-    if let Some(base) = router.shard_base {
-        let first = SocketAddr::new(router.postgres.ip(), base);
-        let ports = shard_ports(proxy.clone(), first, inputs, late_stops.clone(), drain, runtime);
+
+    if let Some(base) = addresses.shard_base {
+        let first = SocketAddr::new(addresses.postgres.ip(), base);
+        let ports =
+            shard_ports(proxy.clone(), first, inputs.clone(), client_stops.clone(), shared.drain, runtime);
         clients.spawn(ports.await?);
     }
-    clients.spawn_on(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain), runtime);
-    tracing::info!(postgres = %router.postgres, http = %router.http, votes, "serving");
-    if let Some(member) = member {
-        // Without other members, the primaries keep their leases only while this one runs.
-        member.serve_until(if is_alone { late_stops } else { stops }).await?;
-    }
+
+    let listener = listen(addresses.postgres).await?;
+    clients.spawn_on(proxy.clone().serve(listener, client_stops.clone(), shared.drain), runtime);
+    tracing::info!(postgres = %addresses.postgres, http = %addresses.http, votes = shared.is_voter, "serving");
+    Ok(clients)
+}
+
+/// Waits until the ports for clients have stopped and drained. Probes are answered until then.
+async fn shut_down(probes: Vec<Server>, mut clients: JoinSet<std::io::Result<()>>) -> anyhow::Result<()> {
     while let Some(ended) = clients.join_next().await {
         ended??;
     }
@@ -142,7 +235,7 @@ async fn ports_without_member(
     http: SocketAddr,
     metrics: MoreMetrics,
     admin_routes: axum::Router,
-) -> anyhow::Result<Vec<quartet_serve::server::Server>> {
+) -> anyhow::Result<Vec<Server>> {
     let findings = Findings::default();
     proxy.report_to(&findings);
     let admin_routes = admin_routes.merge(findings.routes());
