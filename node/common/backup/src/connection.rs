@@ -29,7 +29,7 @@ pub(crate) use waits::Waits;
 
 use crate::environment::Environment;
 use crate::style::Styler;
-use crate::{Backups, Bucket, Error};
+use crate::{Backups, Bucket, Error, RequestError};
 
 /// Also limits the upload of one object, because the answer follows it.
 const READ_TIMEOUT: Duration = Duration::from_mins(2);
@@ -80,6 +80,17 @@ struct Access {
 struct Failure {
     why: String,
     is_transient: bool,
+    s3_code: Option<String>,
+}
+
+impl Failure {
+    fn transient(why: String) -> Self {
+        Self { why, is_transient: true, s3_code: None }
+    }
+
+    fn permanent(why: String) -> Self {
+        Self { why, is_transient: false, s3_code: None }
+    }
 }
 
 /// The certificates of the public CAs, in DER. Trusted if [`Bucket::ca`] is None.
@@ -108,8 +119,8 @@ impl Connection {
         self.waits_out_outages.store(true, Ordering::Relaxed);
     }
 
-    /// See [`crate::Folder::send`].
-    pub(crate) async fn relay(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
+    /// See [`crate::Folder::relay`].
+    pub(crate) async fn relay(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, RequestError> {
         let path = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |it| it.as_str());
         let url = format!("{}{path}", self.access().s3.endpoint.trim_end_matches('/'));
         let request = request.uri(url).header("content-length", body.len()).body(body.into());
@@ -118,7 +129,7 @@ impl Connection {
         Ok(Response::from_parts(head, body.bytes().await.map_err(|error| Error::new(root_cause(&error)))?))
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, RequestError> {
         let (request, sha256) =
             with_checksum(request).await.map_err(|error| Error::new(error.to_string()))?;
         let (began, mut attempts) = (Instant::now(), 0);
@@ -130,15 +141,16 @@ impl Connection {
         }
         loop {
             let access = self.current()?;
-            let Failure { why, is_transient } = match access.attempt(request.clone(), &sha256, &wait).await {
-                Ok(answer) => {
-                    let mut known = self.access();
-                    known.has_worked |= known.s3 == access.s3;
-                    self.answers.send_modify(|count| *count = count.wrapping_add(1));
-                    return Ok(answer);
-                }
-                Err(failure) => failure,
-            };
+            let Failure { why, is_transient, s3_code } =
+                match access.attempt(request.clone(), &sha256, &wait).await {
+                    Ok(answer) => {
+                        let mut known = self.access();
+                        known.has_worked |= known.s3 == access.s3;
+                        self.answers.send_modify(|count| *count = count.wrapping_add(1));
+                        return Ok(answer);
+                    }
+                    Err(failure) => failure,
+                };
             attempts += 1;
             wait.record_failure();
             let settings = self.settings();
@@ -149,7 +161,7 @@ impl Connection {
             };
             let is_replaced = settings.is_some_and(|settings| !access.has(&settings));
             if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > retry_time) {
-                return Err(Error::new(why));
+                return Err(RequestError { error: Error::new(why), s3_code });
             }
             if let Some((backups, _)) = self.followed.as_ref().filter(|_| began.elapsed() > SHORT_RETRY_TIME)
             {
@@ -224,14 +236,13 @@ impl Access {
         sha256: &[u8],
         wait: &Wait,
     ) -> Result<HttpResponse, Failure> {
-        let credential = self.credential().await.map_err(|why| Failure {
-            why: format!("cannot get the credentials of the cloud role: {why}"),
-            is_transient: true,
+        let credential = self.credential().await.map_err(|why| {
+            Failure::transient(format!("cannot get the credentials of the cloud role: {why}"))
         })?;
-        self.styler.apply(&mut request).map_err(|why| Failure { why, is_transient: false })?;
+        self.styler.apply(&mut request).map_err(Failure::permanent)?;
         AwsAuthorizer::new(&credential, "s3", &self.s3.region)
             .try_authorize(&mut request, Some(sha256))
-            .map_err(|error| Failure { why: root_cause(&error), is_transient: false })?;
+            .map_err(|error| Failure::permanent(root_cause(&error)))?;
         let root = match (request.method(), request.uri().query()) {
             (&Method::POST, Some("uploads=")) => Some("InitiateMultipartUploadResult"),
             (&Method::POST, Some(query)) if query.starts_with("uploadId") => {
@@ -242,15 +253,17 @@ impl Access {
             _ => None,
         };
         let is_put = request.method() == Method::PUT;
-        let broken = |why| Failure { why, is_transient: true };
-        let answer =
-            self.http.execute(request).await.map_err(|error| broken(with_advice(root_cause(&error))))?;
+        let answer = self
+            .http
+            .execute(request)
+            .await
+            .map_err(|error| Failure::transient(with_advice(root_cause(&error))))?;
         let (head, body) = answer.into_parts();
         // The text of an error is no progress.
         let wait = if head.status.is_success() { wait.clone() } else { Wait::begin() };
         let chunks = body.bytes_stream().inspect_ok(move |_| wait.record_bytes());
         let body = to_bytes(Body::from_stream(chunks), ANSWER_BYTES_MAX).await;
-        let body = body.map_err(|error| broken(root_cause(&error)))?;
+        let body = body.map_err(|error| Failure::transient(root_cause(&error)))?;
         if root.is_some() || !head.status.is_success() {
             let text = String::from_utf8_lossy(&body);
             // Only a GET may miss its object, and a deletion one of many.
@@ -259,7 +272,7 @@ impl Access {
                 self.judge(head.status, &text, root.unwrap_or_default())?;
             }
         } else if !head.headers.contains_key("etag") {
-            return Err(broken("the answer has no ETag, so it is not from S3".into()));
+            return Err(Failure::transient("the answer has no ETag, so it is not from S3".into()));
         }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
@@ -270,7 +283,8 @@ impl Access {
         let has_end =
             text.contains(&format!("</{root}>")) || (text.contains(root) && text.trim_end().ends_with("/>"));
         let is_cut = tag(text, "IsTruncated") == Some("true") && tag(text, "NextContinuationToken").is_none();
-        let (why, is_transient) = match tag(text, "Code") {
+        let s3_code = tag(text, "Code");
+        let (why, is_transient) = match s3_code {
             Some(code) => (
                 tag(text, "Message").map_or_else(|| code.to_owned(), |message| format!("{code}: {message}")),
                 is_busy || TRANSIENT.contains(&code) || (self.has_worked && REVOKED.contains(&code)),
@@ -279,7 +293,7 @@ impl Access {
             None if has_end && !is_cut => return Ok(()),
             None => (format!("the answer is no complete {root}"), true),
         };
-        Err(Failure { why, is_transient })
+        Err(Failure { why, is_transient, s3_code: s3_code.map(str::to_owned) })
     }
 }
 
@@ -332,7 +346,7 @@ pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 #[async_trait::async_trait]
 impl HttpService for Connection {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        self.send(request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
+        self.send(request).await.map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure.error))
     }
 }
 

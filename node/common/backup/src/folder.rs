@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::connection::{Connection, Followed, root_cause};
 use crate::environment::Environment;
 use crate::journal::{ByteCounter, RunningTask};
-use crate::{Bucket, Error};
+use crate::{Bucket, Error, RequestError};
 
 const PACED_BYTES_PER_SECOND: u32 = 32 << 20;
 const PACED_REQUEST: Duration = Duration::from_millis(10);
@@ -145,13 +145,18 @@ impl Folder {
     }
 
     /// Signs and repeats another program's request, whose path begins with the bucket. The status 404 proves that the object
-    /// is missing. The text of an error from S3 begins with its code.
-    pub async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
+    /// is missing.
+    pub async fn relay(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, RequestError> {
         let connection = self.connection.as_ref().ok_or_else(|| Error::new("this folder is in memory"))?;
         let sent_bytes = body.len();
         let response = connection.relay(request, body).await?;
         self.counter.add(sent_bytes + response.body().len());
         Ok(response)
+    }
+
+    /// Like [`Self::relay`], for callers that do not need S3's code.
+    pub async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
+        self.relay(request, body).await.map_err(RequestError::into_error)
     }
 
     async fn received(&self, name: &str, got: object_store::Result<Bytes>) -> Result<Bytes, Error> {

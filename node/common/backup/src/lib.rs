@@ -127,3 +127,28 @@ impl Error {
         Self::Failed(message)
     }
 }
+
+/// Why a request to the bucket was given up. S3's code is no variant of [`Error`], because every variant but
+/// [`Error::Failed`] counts as proof of damage.
+#[derive(Debug)]
+pub struct RequestError {
+    error: Error,
+    s3_code: Option<String>,
+}
+
+impl RequestError {
+    /// The code in S3's last answer, such as `NoSuchUpload`. None if there was no answer, or if it had no code.
+    pub fn s3_code(&self) -> Option<&str> {
+        self.s3_code.as_deref()
+    }
+
+    pub fn into_error(self) -> Error {
+        self.error
+    }
+}
+
+impl From<Error> for RequestError {
+    fn from(error: Error) -> Self {
+        Self { error, s3_code: None }
+    }
+}

@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODIFIED, RAN
 use axum::http::{self, HeaderMap, HeaderValue, Method, Request, StatusCode, request::Parts};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
-use quartet_backup::{Error, Folder};
+use quartet_backup::{Error, Folder, RequestError};
 use tokio::sync::watch;
 
 const PIECE_BYTES: u32 = 4 << 20;
@@ -58,16 +58,20 @@ impl Upstream {
     }
 
     async fn forward(&self, Parts { method, uri, .. }: &Parts, body: Bytes) -> Result<Response, Error> {
-        match self.bucket.send(Request::builder().method(method).uri(uri), body).await {
+        match self.bucket.relay(Request::builder().method(method).uri(uri), body).await {
             Ok(answer) => Ok((answer.status(), passed(&answer), answer.into_body()).into_response()),
             // An earlier attempt may have completed the upload, and lost its answer.
-            Err(error) if method == Method::POST && has_code(&error, "NoSuchUpload") => {
+            Err(error) if method == Method::POST && error.s3_code() == Some("NoSuchUpload") => {
                 let object = self.piece(uri.path(), 0..1).await?;
-                let tag = object.headers().get(ETAG).filter(|_| object.status().is_success()).ok_or(error)?;
+                let tag = object
+                    .headers()
+                    .get(ETAG)
+                    .filter(|_| object.status().is_success())
+                    .ok_or(error.into_error())?;
                 let (root, tag) = ("CompleteMultipartUploadResult", String::from_utf8_lossy(tag.as_bytes()));
                 Ok(format!("<{root}><ETag>{tag}</ETag></{root}>").into_response())
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.into_error()),
         }
     }
 
@@ -111,18 +115,14 @@ impl Upstream {
         Range { start, end }: Range<u64>,
     ) -> Result<http::Response<Bytes>, Error> {
         let request = Request::get(path).header(RANGE, format!("bytes={start}-{}", end - 1));
-        match self.bucket.send(request, Bytes::new()).await {
+        match self.bucket.relay(request, Bytes::new()).await {
             // The object is empty.
-            Err(error) if start == 0 && has_code(&error, "InvalidRange") => {
+            Err(error) if start == 0 && error.s3_code() == Some("InvalidRange") => {
                 self.bucket.send(Request::get(path), Bytes::new()).await
             }
-            answer => answer,
+            answer => answer.map_err(RequestError::into_error),
         }
     }
-}
-
-fn has_code(error: &Error, code: &str) -> bool {
-    error.to_string().starts_with(code)
 }
 
 fn passed(answer: &http::Response<Bytes>) -> HeaderMap {
