@@ -46,6 +46,8 @@ pub struct Plan<Call> {
     pub reason: Reason,
     /// The same for people.
     pub message: String,
+    /// The plan is settled, but the restart for a new operator has to wait. `message` says for what.
+    pub(crate) is_update_waiting: bool,
     /// None: the resync interval.
     pub recheck_after: Option<Duration>,
 }
@@ -63,6 +65,7 @@ impl<Call> Plan<Call> {
             taken: Vec::new(),
             reason,
             message: message.into(),
+            is_update_waiting: false,
             recheck_after: None,
         }
     }
@@ -97,9 +100,31 @@ impl<Call> Plan<Call> {
 
     /// The same plan for a kind that has further commands.
     pub fn map_calls<Other>(self, wrap: impl Fn(Call) -> Other) -> Plan<Other> {
-        let Self { record, apply, unwanted, delete, calls, taken, reason, message, recheck_after } = self;
+        let Self {
+            record,
+            apply,
+            unwanted,
+            delete,
+            calls,
+            taken,
+            reason,
+            message,
+            is_update_waiting,
+            recheck_after,
+        } = self;
         let calls = calls.into_iter().map(wrap).collect();
-        Plan { record, apply, unwanted, delete, calls, taken, reason, message, recheck_after }
+        Plan {
+            record,
+            apply,
+            unwanted,
+            delete,
+            calls,
+            taken,
+            reason,
+            message,
+            is_update_waiting,
+            recheck_after,
+        }
     }
 
     #[must_use]

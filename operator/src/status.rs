@@ -9,7 +9,7 @@ use crate::{
     failure::Class,
     names,
     plan::ObjectKind,
-    reconcile::{Fault, Kind, Outcome, Verdict, updates},
+    reconcile::{Fault, Kind, Outcome, Verdict},
 };
 
 /// The part of the conditions that is the same for every kind. Each kind adds the state of its members.
@@ -17,6 +17,7 @@ pub struct CommonConditions<'a> {
     pub reason: Reason,
     faults: &'a [Fault],
     message: &'a str,
+    is_update_waiting: bool,
     outcome: &'a Outcome,
     /// The kind's label on its children.
     label: &'static str,
@@ -29,6 +30,7 @@ impl<'a> CommonConditions<'a> {
             reason: plan.reason,
             faults: verdict.faults,
             message: &plan.message,
+            is_update_waiting: plan.is_update_waiting,
             outcome: verdict.outcome,
             label: K::LABEL,
         }
@@ -86,7 +88,7 @@ impl<'a> CommonConditions<'a> {
         if self.reason != Reason::Settled {
             return Observation::new(Type::Ready, false, self.reason, self.message());
         }
-        let message = if self.message.starts_with(updates::WAITS) { self.message() } else { settled };
+        let message = if self.is_update_waiting { self.message() } else { settled };
         Observation::new(Type::Ready, true, Reason::AllMembersReady, message)
     }
 }

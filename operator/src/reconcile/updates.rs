@@ -44,8 +44,6 @@ use crate::{
 const RESTART: &str = "quartet.dev/restart";
 /// Annotation of a StatefulSet: hashes of the operator that has made the pod templates, and of these templates.
 const MADE_BY: &str = "quartet.dev/made-by";
-/// The start of the message of a resource that waits.
-pub(crate) const WAITS: &str = "The restart for the new operator is waiting";
 
 /// After its start, the operator first finds the resources that are already restarting.
 const DISCOVERY_TIME: SignedDuration = SignedDuration::from_secs(15);
@@ -191,7 +189,10 @@ pub(super) async fn postpone<Call>(
         }
     }
     if plan.reason == Reason::Settled {
-        plan.message = format!("{WAITS} for {why}. To restart now, set the annotation {RESTART}.");
+        plan.is_update_waiting = true;
+        plan.message = format!(
+            "The restart for the new operator is waiting for {why}. To restart now, set the annotation {RESTART}."
+        );
     }
     Ok(true)
 }
