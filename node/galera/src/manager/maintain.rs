@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::message::LastError;
 use super::running_server::{HUNG_AFTER, StartCleanup};
 use super::{Event, Manager, Mark, step};
 use crate::error::chain;
@@ -43,8 +44,8 @@ impl Manager {
         if running.hangs(now) {
             tracing::error!("the server hangs, killing it");
             self.record_failure("MariaDB did not respond, and was killed");
-            self.last_error =
-                Some(format!("the server did not respond for {} s and was killed", HUNG_AFTER.as_secs()));
+            let why = format!("the server did not respond for {} s and was killed", HUNG_AFTER.as_secs());
+            self.last_error = Some(LastError::Other(why));
             self.kill_server(now);
             return;
         }
@@ -56,7 +57,7 @@ impl Manager {
         if running.server.has_lost_vote(now) && running.stop_requested.is_none() {
             let why = "Galera lost this member's vote on a failed statement, so the server was restarted";
             tracing::error!("{why}");
-            self.last_error = Some(why.to_owned());
+            self.last_error = Some(LastError::Other(why.to_owned()));
             self.kill_server(now);
             return;
         }

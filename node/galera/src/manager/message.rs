@@ -1,5 +1,6 @@
 //! The status message: why the member is in its state.
 
+use std::fmt;
 use std::time::Instant;
 
 use quartet_client::galera::MemberState;
@@ -9,13 +10,29 @@ use super::state::State;
 use crate::decide::Waiting;
 use crate::server::provider;
 
-pub(super) const AHEAD: &str =
-    "this member has transactions that the cluster does not have, so its data is kept";
+const AHEAD: &str = "this member has transactions that the cluster does not have, so its data is kept";
 /// How a user can replace data that Quartet does not overwrite.
-pub(super) const REPLACE: &str = "if it is not needed, set the reclaim policy of its PersistentVolume to Retain, and \
+const REPLACE: &str = "if it is not needed, set the reclaim policy of its PersistentVolume to Retain, and \
      delete this member's volume claim and pod: the member then receives a copy of the others' data";
 const TORN: &str =
     "its server was killed during a DDL statement, so this member needs a copy of another member's data";
+
+/// The last error of a server or step.
+#[derive(Debug)]
+pub(super) enum LastError {
+    /// The server could not join, because it has transactions that the cluster lacks.
+    Ahead,
+    Other(String),
+}
+
+impl fmt::Display for LastError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ahead => write!(f, "{AHEAD}; {REPLACE}"),
+            Self::Other(why) => f.write_str(why),
+        }
+    }
+}
 
 impl Manager {
     pub(super) fn message(&self, now: Instant, state: MemberState, silent: Option<String>) -> Option<String> {
@@ -55,10 +72,13 @@ impl Manager {
         };
         // A member that a backup has paused counts as Synced.
         let wait = self.wait_message(now).filter(|_| state != MemberState::Synced).map(str::to_owned);
-        // Errors of an earlier start are over once the server serves clients, but `AHEAD` holds until it has joined.
+        // Errors of an earlier start are over once the server serves clients, but `Ahead` holds until it has joined.
         let serves = state.is_primary();
-        let last_error =
-            self.last_error.clone().filter(|last_error| !serves || last_error.starts_with(AHEAD));
+        let last_error = self
+            .last_error
+            .as_ref()
+            .filter(|error| !serves || matches!(error, LastError::Ahead))
+            .map(ToString::to_string);
         // The operator looks for this at the beginning.
         let plain = (serves && provider::is_missing(&self.options)).then(|| provider::MISSING.to_owned());
         let parts = [plain, data, waiting, wait, last_error, silent, self.upgrade_error.clone()];

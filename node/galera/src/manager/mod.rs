@@ -158,7 +158,7 @@ pub struct Manager {
     mark: Mark,
     not_before: Instant,
     /// The last error of a server or step, for the status message.
-    last_error: Option<String>,
+    last_error: Option<message::LastError>,
     /// Why the system tables could not be upgraded.
     upgrade_error: Option<String>,
     waiting: Waiting,

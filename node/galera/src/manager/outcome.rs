@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::last_component::LastComponent;
-use super::message::{AHEAD, REPLACE};
+use super::message::LastError;
 use super::running_server::{RunningServer, StartCleanup};
 use super::state::State;
 use super::step::StepError;
@@ -107,11 +107,11 @@ impl Manager {
         if !expected {
             let errors = ended.errors.as_deref().unwrap_or("no error in its log");
             self.last_error = Some(match ended.catch_up {
-                CatchUp::Ahead => format!("{AHEAD}; {REPLACE}"),
+                CatchUp::Ahead => LastError::Ahead,
                 CatchUp::IstFailed => {
-                    format!("the server did not receive all missing transactions: {errors}")
+                    LastError::Other(format!("the server did not receive all missing transactions: {errors}"))
                 }
-                _ => format!("the server stopped unexpectedly ({}): {errors}", ended.how),
+                _ => LastError::Other(format!("the server stopped unexpectedly ({}): {errors}", ended.how)),
             });
         }
         tracing::warn!(how = ended.how, expected, "the server has ended");
@@ -139,7 +139,7 @@ impl Manager {
                 self.identity = identity;
                 self.last_error = None;
             }
-            Err(error) => self.last_error = Some(chain(&error)),
+            Err(error) => self.last_error = Some(LastError::Other(chain(&error))),
         }
     }
 
@@ -160,7 +160,7 @@ impl Manager {
     fn failed(&mut self, why: String) {
         tracing::error!(why, "a step failed, retrying");
         self.record_failed_step();
-        self.last_error = Some(why);
+        self.last_error = Some(LastError::Other(why));
         self.failures = self.failures.saturating_add(1);
         self.new_run();
         self.back_off();

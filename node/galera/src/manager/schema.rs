@@ -7,6 +7,7 @@ use quartet_client::additions::Additions;
 use quartet_client::galera::{Privileges, SchemaReport, passwords};
 use quartet_supervise::files;
 
+use super::message::LastError;
 use super::{Event, Manager};
 use crate::error::chain;
 use crate::schema;
@@ -139,7 +140,7 @@ impl Manager {
         let names = match self.volume.table_names() {
             Ok(names) => names,
             Err(error) => {
-                self.last_error = Some(chain(&error));
+                self.last_error = Some(LastError::Other(chain(&error)));
                 return;
             }
         };
