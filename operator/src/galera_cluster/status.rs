@@ -41,6 +41,11 @@ const HELD_UP_UNTIL: f64 = 0.1;
 /// How a member's message begins if its server cannot load `provider.c` of `quartet-galera`.
 pub(super) const PLAIN_GALERA: &str = "runs plain Galera";
 
+/// Released members report this only in the text of their message.
+pub(super) fn runs_plain_galera(report: &MemberReport) -> bool {
+    report.message.as_ref().is_some_and(|message| message.starts_with(PLAIN_GALERA))
+}
+
 pub fn status(
     obj: &GaleraCluster,
     seen: &LiveCluster,
@@ -53,7 +58,7 @@ pub fn status(
     let mut faults = verdict.faults.to_vec();
     let refused = seen.reports().find_map(|report| report.config_refused.as_ref());
     faults.extend(refused.map(|why| {
-        let message = if why.starts_with(super::table_names::CONFLICT) {
+        let message = if super::table_names::is_conflict(why) {
             why.clone()
         } else {
             format!("the server rejects these settings and runs without them: {why}")
@@ -141,9 +146,7 @@ impl Conditions<'_> {
     }
 
     fn plain_galera(&self) -> Option<Observation> {
-        let mut reports = self.view.seen.reports();
-        let plain =
-            reports.find(|it| it.message.as_ref().is_some_and(|text| text.starts_with(PLAIN_GALERA)))?;
+        let plain = self.view.seen.reports().find(|report| runs_plain_galera(report))?;
         let message = format!(
             "{} {PLAIN_GALERA}; its log says why. Users can gain the privileges of other accounts through DDL, and \
              users[].replication and import do not work. Use the operator's image of MariaDB.",

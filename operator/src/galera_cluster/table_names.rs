@@ -15,7 +15,12 @@ use crate::{reconcile::Fault, spec::faults::fault};
 /// with a rejected `config`.
 pub(super) const FLAG: &str = "--lower-case-table-names";
 /// How a member's error begins if its data has another value than its settings.
-pub(super) const CONFLICT: &str = "the data has lower_case_table_names";
+const CONFLICT: &str = "the data has lower_case_table_names";
+
+/// Whether a member rejects its settings because of its data. Released members report this only as text.
+pub(super) fn is_conflict(config_refused: &str) -> bool {
+    config_refused.starts_with(CONFLICT)
+}
 
 pub(super) fn faults(obj: &GaleraCluster, seen: &LiveCluster) -> Vec<Fault> {
     let is_wanted = config::has_lower_case_names(&obj.spec.config);
@@ -35,8 +40,8 @@ pub(super) fn faults(obj: &GaleraCluster, seen: &LiveCluster) -> Vec<Fault> {
 /// None before the cluster has data, and if the StatefulSet was made for volumes that have another value.
 fn created_with(obj: &GaleraCluster, seen: &LiveCluster) -> Option<bool> {
     obj.status.as_ref()?.cluster.as_ref()?;
-    let mut errors = seen.reports().filter_map(|report| report.config_refused.as_ref());
-    if errors.any(|error| error.starts_with(CONFLICT)) {
+    let mut errors = seen.reports().filter_map(|report| report.config_refused.as_deref());
+    if errors.any(is_conflict) {
         return None;
     }
     seen.members.stateful_set.as_ref().map(has_flag)

@@ -72,7 +72,7 @@ impl Observed {
     pub fn backup_taker(&self) -> Option<u16> {
         let serves = |report: &&MemberReport| {
             report.state == MemberState::Serving
-                && report.message.as_ref().is_none_or(|message| message.starts_with(DURABLE_KEYS_FULL))
+                && (report.message.is_none() || durable_keys_warning(report).is_some())
                 && !report.draining
                 && self.members.pods.get(&report.ordinal).is_some_and(is_ready)
         };
@@ -200,4 +200,9 @@ pub fn children<Call>(view: &ClusterView<'_>, plan: &mut crate::plan::Plan<Call>
     let kept = volumes::retained(members, view.recorded.cluster.is_some(), view.recorded.created_at.as_ref());
     desired.template().apply(plan, members, pods, &kept);
     plan.apply.extend(restore_labels(set, members));
+}
+
+/// The member's message, if it is the warning about the room for durable keys. Released members mark it only by its text.
+pub(crate) fn durable_keys_warning(report: &MemberReport) -> Option<&str> {
+    report.message.as_deref().filter(|message| message.starts_with(DURABLE_KEYS_FULL))
 }

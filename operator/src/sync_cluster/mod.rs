@@ -1,7 +1,7 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
-use quartet_client::{admin::MemberReport, cache::DURABLE_KEYS_FULL};
+use quartet_client::admin::MemberReport;
 use quartet_console::fleet;
 use quartet_crds::{
     common::Resources,
@@ -217,8 +217,7 @@ fn warn_of_full_volumes(seen: &Observed, observed: &mut [Observation]) {
 
 /// Sets Degraded if there is no other problem. Ready stays True, because the cluster still matches its spec.
 fn warn_of_durable_keys(seen: &Observed, observed: &mut [Observation]) {
-    let mut messages = seen.reports.values().filter_map(|report| report.message.as_deref());
-    let warning = messages.find(|message| message.starts_with(DURABLE_KEYS_FULL));
+    let warning = seen.reports.values().find_map(raft::durable_keys_warning);
     let healthy = observed.iter_mut().find(|it| it.r#type == Type::Degraded && it.reason == Reason::Healthy);
     if let (Some(warning), Some(healthy)) = (warning, healthy) {
         *healthy = Observation::new(Type::Degraded, true, Reason::DurableKeysFull, warning);

@@ -22,7 +22,7 @@ use quartet_crds::{
 
 use super::{ClusterView, Plan, drain, subject, wait_for_synced};
 use crate::{
-    galera_cluster::status::PLAIN_GALERA,
+    galera_cluster::status::{PLAIN_GALERA, runs_plain_galera},
     members::rollout::{self, outdated, restart as deletion},
     plan::Deletion,
 };
@@ -110,10 +110,7 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
 
 /// If the new template has cost a member its library, the others keep theirs. Those that have none lose nothing.
 fn stop_at_plain_galera(view: &ClusterView<'_>, outdated: &[(u16, &Pod)]) -> Option<Plan> {
-    let is_plain = |ordinal: u16| {
-        let message = view.seen.report(ordinal).and_then(|report| report.message.as_ref());
-        message.is_some_and(|message| message.starts_with(PLAIN_GALERA))
-    };
+    let is_plain = |ordinal: u16| view.seen.report(ordinal).is_some_and(runs_plain_galera);
     let is_updated = |ordinal: u16| outdated.iter().all(|(other, _)| *other != ordinal);
 
     let first = (0..view.pods_wanted()).find(|ordinal| is_updated(*ordinal) && is_plain(*ordinal))?;
