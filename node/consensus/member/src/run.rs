@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use futures::FutureExt;
 use futures::future::{OptionFuture, join, join_all, join5};
 use quartet_backup::Backups;
 use quartet_client::recovery::CLUSTER_FILE;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
-use quartet_replica::runtime::{self, RuntimeSettings};
+use quartet_replica::runtime::{self, Handle, RuntimeSettings};
 use quartet_replica::{GroupId, StateMachine};
 use quartet_security::Security;
 use quartet_serve::access::OperatorPort;
@@ -103,7 +104,6 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     role: impl FnOnce(Shell) -> Arc<R>,
 ) -> Result<Running, StartError> {
     let restoring = settings.backups.clone().filter(|backups| backups.restore().is_some());
-    let first = settings.peers.as_ref().and_then(|peers| peers.keys().next().copied()).unwrap_or(0);
     let mut engine = EngineSettings {
         groups: settings.groups,
         restores: restoring.is_some(),
@@ -111,34 +111,75 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     };
     tune(&mut engine);
     let cluster_file = settings.admin.as_ref().map(|admin| admin.token_file.with_file_name(CLUSTER_FILE));
-    let mut newest = None;
-    if let Some(path) = &cluster_file {
-        let unreadable = |source| runtime::StartError::ClusterId { path: path.clone(), source };
-        newest = newest_cluster::read(path).await.map_err(unreadable)?;
-    }
+    let newest = read_newest_cluster(cluster_file.as_deref()).await?;
+
     // Ports first, so that a port in use fails before anything else is started.
+    let ports = bind_ports(&settings).await?;
+    let (handle, replica) =
+        runtime::start_fenced(replica_settings(&settings, engine), newest, machine).await?;
+    let shared = build_parts(&settings, &handle, restoring.as_ref(), role);
+    let role_ports = Arc::clone(&shared.role).other_ports();
+    let work = start_tasks(&settings, &shared, handle, restoring, cluster_file, &ports.http, &role_ports);
+    let (clients, admin) = serve(&settings, &shared, ports, role_ports);
+
+    let Shared { shell, role, .. } = shared;
+    let Settings { drain_timeout, quiet, .. } = settings;
+    Ok(Running { drain_timeout, quiet, shell, role, replica, clients, admin, work })
+}
+
+async fn read_newest_cluster(file: Option<&Path>) -> Result<Option<u128>, runtime::StartError> {
+    let Some(path) = file else { return Ok(None) };
+    let unreadable = |source| runtime::StartError::ClusterId { path: path.to_owned(), source };
+    newest_cluster::read(path).await.map_err(unreadable)
+}
+
+struct Ports {
+    http: Bounded,
+    admin: Option<OperatorPort>,
+}
+
+async fn bind_ports(settings: &Settings) -> Result<Ports, ListenError> {
     let http = Bounded::bind(settings.http, connections_max()).await?;
     let admin = match &settings.admin {
         Some(admin) => Some(admin.bind(&settings.security).await?),
         None => None,
     };
-    let replica = RuntimeSettings {
+    Ok(Ports { http, admin })
+}
+
+fn replica_settings(settings: &Settings, engine: EngineSettings) -> RuntimeSettings {
+    RuntimeSettings {
         name: settings.cluster.clone(),
         ordinal: settings.ordinal,
         data: settings.data.clone(),
         listen: settings.listen,
-        peers: settings.peers,
+        peers: settings.peers.clone(),
         security: settings.security.clone(),
         engine,
         store: None,
-    };
-    let (handle, replica) = runtime::start_fenced(replica, newest, machine).await?;
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    let about = About { cluster: settings.cluster, ordinal: settings.ordinal, version };
-    let shell = Shell::new(about, Arc::new(handle.clone()));
-    if let Some(backups) = &restoring {
-        shell.restores_from(backups.clone(), first);
     }
+}
+
+/// What the tasks and the routes use.
+struct Shared<R> {
+    shell: Shell,
+    role: Arc<R>,
+    snapshots: Snapshots,
+}
+
+fn build_parts<R: Role>(
+    settings: &Settings,
+    handle: &Handle,
+    restoring: Option<&Backups>,
+    role: impl FnOnce(Shell) -> Arc<R>,
+) -> Shared<R> {
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let about = About { cluster: settings.cluster.clone(), ordinal: settings.ordinal, version };
+    let shell = Shell::new(about, Arc::new(handle.clone()));
+    if let Some(backups) = restoring {
+        shell.restores_from(backups.clone(), first_ordinal(settings));
+    }
+
     let role = role(shell.clone());
     if let Some(existing) = shell.groups().filter(|existing| *existing != settings.groups) {
         let (requested, word) = (settings.groups, role.group_word());
@@ -148,39 +189,71 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
             "the number of {word}s cannot be changed; using that of the cluster"
         );
     }
+
     let snapshots = Snapshots { shell: shell.clone(), groups: settings.groups, word: role.group_word() };
-    // The other members get the state from the first one.
-    let restore =
-        restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
+    Shared { shell, role, snapshots }
+}
+
+/// The member that reads the backup during a restore. The other members get the state from it.
+fn first_ordinal(settings: &Settings) -> u16 {
+    settings.peers.as_ref().and_then(|peers| peers.keys().next().copied()).unwrap_or(0)
+}
+
+fn start_tasks<R: Role>(
+    settings: &Settings,
+    shared: &Shared<R>,
+    handle: Handle,
+    restoring: Option<Backups>,
+    cluster_file: Option<PathBuf>,
+    http: &Bounded,
+    role_ports: &[(Bounded, Router)],
+) -> JoinHandle<()> {
+    let Shared { shell, role, snapshots } = shared;
+    let is_first = settings.ordinal == first_ordinal(settings);
+    let restore = restoring.filter(|_| is_first).map(|backups| snapshots.clone().restore(backups));
     let follow = OptionFuture::from(cluster_file.map(|file| newest_cluster::follow(file, shell.clone())));
-    let others = Arc::clone(&role).other_ports();
-    let ports = std::iter::once(&http).chain(others.iter().map(|(port, _)| port));
-    let health = health::watch(&shell, handle.clone(), ports.collect(), role.group_word());
+    let ports = std::iter::once(http).chain(role_ports.iter().map(|(port, _)| port));
+    let health = health::watch(shell, handle.clone(), ports.collect(), role.group_word());
+
     let work = join5(
         follow,
-        Arc::clone(&role).work(),
+        Arc::clone(role).work(),
         OptionFuture::from(restore),
         shell.catch_up_and_take_share(handle),
-        join(health, shell.findings().clone().probe_volume(settings.data)),
+        join(health, shell.findings().clone().probe_volume(settings.data.clone())),
     );
-    let work = tokio::spawn(work.map(drop));
-    let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
+    tokio::spawn(work.map(drop))
+}
+
+/// Returns the servers for clients, and the server for the operator.
+fn serve<R: Role>(
+    settings: &Settings,
+    shared: &Shared<R>,
+    ports: Ports,
+    role_ports: Vec<(Bounded, Router)>,
+) -> (Vec<Server>, Option<Server>) {
+    let Shared { shell, role, snapshots } = shared;
+    let Ports { http, admin } = ports;
+
+    let served = Served::new(shell.clone(), Arc::clone(role) as Arc<dyn Role>, settings.security.clone());
     let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];
-    clients.extend(others.into_iter().map(|(port, router)| Server::start(port, served.measured(router))));
+    clients.extend(role_ports.into_iter().map(|(port, router)| Server::start(port, served.measured(router))));
+
     let admin = admin.map(|port| {
-        let backups = settings.backups.map(|backups| Arc::clone(&role).backup_routes(&backups, snapshots));
-        let (token_file, backups) = (port.token_file.clone(), backups.unwrap_or_default());
+        let backups = settings
+            .backups
+            .as_ref()
+            .map(|backups| Arc::clone(role).backup_routes(backups, snapshots.clone()));
         let router = admin::router(
-            token_file,
+            port.token_file.clone(),
             settings.quiet,
             shell.clone(),
-            Arc::clone(&role) as Arc<dyn Role>,
-            backups,
+            Arc::clone(role) as Arc<dyn Role>,
+            backups.unwrap_or_default(),
         );
         port.serve(router)
     });
-    let (drain_timeout, quiet) = (settings.drain_timeout, settings.quiet);
-    Ok(Running { drain_timeout, quiet, shell, role, replica, clients, admin, work })
+    (clients, admin)
 }
 
 impl Running {
