@@ -12,9 +12,7 @@ use crate::shard::streams::{GAP, psql};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Program {
-    /// It asks for its own position when it connects.
     Subscription,
-    /// It continues at the position of its slot.
     RecvLogical,
 }
 
@@ -57,6 +55,10 @@ impl Consumer {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let slot = format!("{program:?}_{}", COUNT.fetch_add(1, Ordering::Relaxed)).to_lowercase();
         let login = source.login(shard);
+        until("the shard has the user", async || {
+            psql(&format!("{login} replication=database"), "IDENTIFY_SYSTEM").ok()
+        })
+        .await;
 
         let sink = match program {
             Program::Subscription => subscribe(&source.subscriber, &login, &slot),
@@ -74,6 +76,14 @@ impl Consumer {
                 psql(login, &format!("ALTER SUBSCRIPTION {} {action}", self.slot)).unwrap();
             }
             Sink::File(process, _) => process.signal(if is_running { Signal::CONT } else { Signal::STOP }),
+        }
+    }
+
+    /// A new `pg_recvlogical` has no position of its own, and continues at that of its slot.
+    pub(super) fn restart(&mut self) {
+        if let Sink::File(process, _) = &mut self.sink {
+            process.kill();
+            process.start();
         }
     }
 

@@ -159,7 +159,7 @@ async fn streams_are_kept_while_the_setting_is_on_and_leave_nothing_behind() {
 async fn a_missing_replica_holds_nothing_up_and_its_forced_promotion_ends_the_streams() {
     let mut source = Source::start(Mode::Sync, vec![2]).await;
     source.keep_streams(true);
-    let consumers = source.consumers().await;
+    let mut consumers = source.consumers().await;
     source.until_protected(&consumers).await;
     let primary = source.cluster.primary(0).await;
     let replica = 1 - primary;
@@ -180,6 +180,7 @@ async fn a_missing_replica_holds_nothing_up_and_its_forced_promotion_ends_the_st
     assert!(within(SLOW, is_freed).await.is_some(), "VACUUM frees no row");
 
     // The replica has valid copies, but lacks rows that both consumers have seen.
+    consumers[1].set_running(false);
     source.cluster.shards[0][primary].kill();
     source.cluster.shards[0][replica].start();
     let url = format!("http://{}/topology/accept-loss", source.cluster.routers[0].http);
@@ -193,5 +194,6 @@ async fn a_missing_replica_holds_nothing_up_and_its_forced_promotion_ends_the_st
         .until(0, "no promotion", |shard| shard.primary.filter(|new| *new as usize == replica))
         .await;
     insert(&source.cluster.session().await, 10..200).await;
+    consumers[1].restart();
     source.expect(&consumers, Outcome::Ended).await;
 }

@@ -34,7 +34,7 @@ pub(super) async fn serve(
         out.put_u32(context.handle.key.0);
         out.put_u32(context.handle.key.1);
     });
-    Backend::ReadyForQuery.write_with(&mut client.out, |out| out.put_u8(TransactionStatus::Idle.into()));
+    write_ready(&mut client.out);
 
     let mut request = BytesMut::new();
     let mut relay = Relay::default();
@@ -45,8 +45,12 @@ pub(super) async fn serve(
             frame = client.receive() => {
                 let frame = frame.map_err(QueryError::Client)?;
                 let Some(frame) = frame.filter(|frame| frame.tag != Frontend::Terminate) else { return Ok(()) };
-                if frame.tag == Frontend::Query {
-                    relay.admit(context, &mut primary, &Reader::new(frame.body.clone()).text()?).await?;
+                if frame.tag == Frontend::Query
+                    && let Some(refusal) = relay.admit(context, &mut primary, &Reader::new(frame.body.clone()).text()?).await?
+                {
+                    refusal.write(&mut client.out);
+                    write_ready(&mut client.out);
+                    continue;
                 }
                 frame.write(&mut request);
                 primary.write(&request.split()).await?;
@@ -70,6 +74,10 @@ pub(super) async fn serve(
     }
 }
 
+fn write_ready(out: &mut BytesMut) {
+    Backend::ReadyForQuery.write_with(out, |out| out.put_u8(TransactionStatus::Idle.into()));
+}
+
 fn primary_replaced() -> SqlError {
     SqlError::new(SqlState::CONNECTION_FAILURE, "the instance is no longer the primary")
 }
@@ -79,28 +87,41 @@ struct Relay {
     /// The number of queries that the primary has not answered completely.
     unanswered: usize,
     last: LastQuery,
+    is_in_transaction: bool,
     is_streaming: bool,
     /// See [`Admission::UntilKept`].
     must_start_again: bool,
 }
 
 impl Relay {
-    /// Succeeds if the query may be sent to the primary.
-    async fn admit(&mut self, context: &Context, primary: &mut ServerConnection, text: &str) -> Result<()> {
+    /// None if the query may be sent to the primary. Otherwise the answer to it. An error ends the connection.
+    async fn admit(
+        &mut self,
+        context: &Context,
+        primary: &mut ServerConnection,
+        text: &str,
+    ) -> Result<Option<SqlError>> {
         let is_idle = self.unanswered == 0;
         if let Some((name, command)) = command::parse(text)? {
             let request = Request { database: &context.database, name: &name, command, is_idle };
-            let admission = slots::admit(&context.router.shards, primary, &request).await?;
-            self.must_start_again = admission == Admission::UntilKept;
+            match slots::admit(&context.router.shards, primary, &request).await? {
+                // If the connection closed too, `pg_recvlogical` would show only that.
+                Admission::Refused if is_idle && !self.is_in_transaction => {
+                    return Ok(Some(slots::gap(&name)));
+                }
+                Admission::Refused => return Err(slots::gap(&name).into()),
+                admission => self.must_start_again = admission == Admission::UntilKept,
+            }
         }
         self.last.prepare(primary, text, is_idle).await?;
         self.unanswered += 1;
-        Ok(())
+        Ok(None)
     }
 
     fn pass_on(&mut self, frame: &Frame<Backend>, out: &mut BytesMut) {
         if frame.tag == Backend::ReadyForQuery {
             self.unanswered = self.unanswered.saturating_sub(1);
+            self.is_in_transaction = frame.body.first() != Some(&TransactionStatus::Idle.into());
             self.is_streaming = false;
         }
         self.is_streaming |= frame.tag == Backend::CopyBothResponse;

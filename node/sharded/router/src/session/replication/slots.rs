@@ -34,9 +34,11 @@ pub(super) enum Admission {
     Complete,
     /// The stream must start again when the shard keeps change streams, because an active slot cannot be altered.
     UntilKept,
+    /// The stream would have a gap, so the command must not be sent.
+    Refused,
 }
 
-/// Succeeds if the command may be sent to the primary.
+/// Decides whether the command may be sent to the primary, and records it.
 pub(super) async fn admit(
     shards: &Shards,
     primary: &mut ServerConnection,
@@ -60,7 +62,7 @@ pub(super) async fn admit(
     let record =
         update(shards, &subject, |record| record.after(request.command, &slot, keeper, protects)).await?;
     if record.is_lost() {
-        return Err(gap(request.name).into());
+        return Ok(Admission::Refused);
     }
     Ok(if needs_protection && !may_alter { Admission::UntilKept } else { Admission::Complete })
 }
@@ -121,7 +123,7 @@ async fn update(shards: &Shards, subject: &str, change: impl FnOnce(&Record) -> 
     Ok(record)
 }
 
-fn gap(name: &str) -> SqlError {
+pub(super) fn gap(name: &str) -> SqlError {
     let why = format!("replication slot \"{name}\" cannot continue without a gap");
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, why).hint(
         "The slot was lost, for example in a failover, a move or a restore. \
