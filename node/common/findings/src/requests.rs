@@ -16,6 +16,8 @@ const LASTING: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
 const SCOPES_MAX: usize = 512;
 const SCOPES_SHOWN: usize = 3;
+/// So many scopes without a success count as one series. Fewer may be the traces of separate failovers.
+const SCATTERED_MIN: usize = 3;
 
 impl Findings {
     /// Records a request that failed through no fault of its client. Refusals that a healthy, busy member also gives,
@@ -74,7 +76,7 @@ impl Requests {
         self.forget_ended(&mut all, now);
 
         let lasting: Vec<_> = all.iter().filter(|(_, series)| series.has_lasted()).collect();
-        let (_, first) = lasting.first()?;
+        let Some((_, first)) = lasting.first() else { return scattered(&all) };
         let scopes: Vec<&str> = lasting.iter().take(SCOPES_SHOWN).map(|(scope, _)| scope.as_str()).collect();
         let others = if lasting.len() > SCOPES_SHOWN { " and other requests" } else { "" };
 
@@ -113,6 +115,21 @@ impl Requests {
     }
 }
 
+/// A slow client whose requests go to many partitions fails too rarely in each of them.
+fn scattered(all: &BTreeMap<String, Series>) -> Option<Finding> {
+    let failing: Vec<&Series> = all.values().filter(|series| !series.has_succeeded).collect();
+    let began = failing.iter().map(|series| series.first).min()?;
+    let newest = failing.iter().max_by_key(|series| series.last)?;
+
+    let has_lasted = failing.len() >= SCATTERED_MIN && newest.last - began >= LASTING;
+    has_lasted.then(|| {
+        Finding::new(
+            FindingKind::RequestsFailing,
+            format!("requests keep failing, last with {}", newest.class),
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,6 +154,20 @@ mod tests {
             }
         }
         seconds
+    }
+
+    #[test]
+    fn rare_failures_in_many_scopes_are_reported_until_one_succeeds() {
+        let requests = Requests::default();
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        for (second, is_reported) in [(0, false), (35, false), (40, true)] {
+            requests.failed(&format!("writes to partition {second}"), "unavailable", at(second));
+            assert_eq!(requests.finding(at(second)).is_some(), is_reported, "{second}");
+        }
+
+        requests.succeeded("writes to partition 35", at(41));
+        assert_eq!(requests.finding(at(41)), None);
     }
 
     #[test]
