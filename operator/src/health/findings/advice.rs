@@ -21,6 +21,8 @@ pub(super) enum Advice {
     },
     Stall(Replacement),
     ReadLog,
+    /// A router only passes on the errors of PostgreSQL.
+    ReadServersLog,
 }
 
 impl Advice {
@@ -36,6 +38,7 @@ impl Advice {
                 Self::Damage { replacement, has_reindex: matches!(pod.redundancy, Redundancy::Shard { .. }) }
             }
             FindingKind::ReplicaStalled => Self::Stall(replacement),
+            _ if matches!(pod.redundancy, Redundancy::Topology(_)) => Self::ReadServersLog,
             _ => Self::ReadLog,
         }
     }
@@ -72,6 +75,7 @@ impl Advice {
             Self::Stall(Replacement::Safe) => format!("{RESTART} If it stalls again, run {replace}."),
             Self::Stall(_) => format!("{RESTART} {KEEP}"),
             Self::ReadLog => format!("`kubectl logs {pod}` has the details."),
+            Self::ReadServersLog => "The logs of the shard's instances have the details.".to_owned(),
         }
     }
 }
