@@ -11,7 +11,7 @@ use crate::shard::cluster::{Cluster, Layout};
 use crate::shard::elections::insert;
 use crate::shard::space::Small;
 
-fn debezium(cluster: &Cluster, port: u16) -> Process {
+pub(super) fn debezium(cluster: &Cluster, port: u16) -> Process {
     let folder = tests_folder("shard/streams");
     let mut java = Command::new("java");
     java.args(java_arguments(&folder)).arg(folder.join("Consumer.java"));
@@ -19,11 +19,11 @@ fn debezium(cluster: &Cluster, port: u16) -> Process {
     Process::logged(java, cluster.folder.path().join("log-debezium"))
 }
 
-fn rows(log: &str) -> BTreeSet<i64> {
+pub(super) fn rows(log: &str) -> BTreeSet<i64> {
     log.lines().filter_map(|line| line.strip_prefix("row ")?.parse().ok()).collect()
 }
 
-async fn logs(consumer: &Process, holds: impl Fn(&str) -> bool) {
+pub(super) async fn logs(consumer: &Process, holds: impl Fn(&str) -> bool) {
     let found = within(5 * WAIT_TIMEOUT, async || holds(&consumer.output()).then_some(())).await;
     assert!(found.is_some(), "{}", consumer.output());
 }

@@ -1,6 +1,8 @@
 //! `keepChangeStreams`, on PostgreSQL 17. `QUARTET_STREAMS_POSTGRES` names another version, such as `18.6`.
 
 mod consumer;
+#[cfg(feature = "long")]
+mod debezium;
 mod random;
 
 use std::collections::BTreeSet;
@@ -71,13 +73,13 @@ impl Source {
     }
 
     /// Judges as the operator does for `ChangeStreamsProtected`.
-    async fn is_protected(&self, consumer: &Consumer) -> bool {
-        let is_usable = |report: &SlotsReport| report.slots.get(&consumer.slot) == Some(&SlotState::Usable);
-        let Some(own) = slots(self.primary(consumer.shard).await).await else { return false };
+    async fn is_protected(&self, shard: usize, slot: &str) -> bool {
+        let is_usable = |report: &SlotsReport| report.slots.get(slot) == Some(&SlotState::Usable);
+        let Some(own) = slots(self.primary(shard).await).await else { return false };
 
         let mut is_protected = is_usable(&own) && !own.electable.is_empty();
         for (ordinal, is_ahead) in own.electable {
-            let replica = slots(&self.cluster.shards[consumer.shard][ordinal as usize]).await;
+            let replica = slots(&self.cluster.shards[shard][ordinal as usize]).await;
             is_protected &= is_ahead && replica.as_ref().is_some_and(is_usable);
         }
         is_protected
@@ -85,7 +87,9 @@ impl Source {
 
     async fn until_protected(&self, consumers: &[Consumer]) {
         for consumer in consumers {
-            let protected = within(SLOW, async || self.is_protected(consumer).await.then_some(())).await;
+            let protected =
+                within(SLOW, async || self.is_protected(consumer.shard, &consumer.slot).await.then_some(()))
+                    .await;
             assert!(protected.is_some(), "{} is not protected", consumer.slot);
         }
     }
@@ -169,7 +173,7 @@ async fn a_missing_replica_holds_nothing_up_and_its_forced_promotion_ends_the_st
     source.cluster.shards[0][replica].kill();
     insert(&session, 0..10).await;
     source.expect(&consumers, Outcome::Continues).await;
-    assert!(!source.is_protected(&consumers[0]).await);
+    assert!(!source.is_protected(0, &consumers[0].slot).await);
 
     session.batch_execute("DELETE FROM deleted").await.unwrap();
     let superuser = source.primary(0).await.superuser().await.unwrap();

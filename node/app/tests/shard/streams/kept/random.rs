@@ -82,7 +82,7 @@ async fn run(mode: Mode, shards: Vec<usize>) {
         }
         let mut were_protected = Vec::new();
         for consumer in &consumers {
-            were_protected.push(consumer.shard != shard || source.is_protected(consumer).await);
+            were_protected.push(consumer.shard != shard || source.is_protected(shard, &consumer.slot).await);
         }
 
         println!("{} {fault:?} in shard {shard}; protected: {were_protected:?}", jiff::Timestamp::now());
