@@ -59,7 +59,7 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
     .await
 }
 
-/// With an image that the hosts have.
+/// The pod gets the image of the instances, because the hosts may have no registry.
 async fn start_consumer(stage: &Stage, kubectl: &Kubectl, mut pod: Value) -> Result<()> {
     let image =
         kubectl.shell("kubectl get pod store-shard-0-0 -o jsonpath='{.spec.containers[0].image}'").await?;

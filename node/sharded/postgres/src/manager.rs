@@ -450,7 +450,8 @@ impl Manager {
     /// Updates the facts for the next reports.
     fn update_facts(&self) {
         let saved = self.parts.volume.saved();
-        let (data, synced) = (self.parts.volume.inspect(), self.jobs.writes.covered);
+        let data = self.parts.volume.inspect();
+        let synced = self.jobs.writes.covered;
         self.parts.facts.send_if_modified(|facts| {
             let new = Facts {
                 server: self.current_server(),

@@ -38,7 +38,8 @@ pub(super) async fn serve(
 
     let mut request = BytesMut::new();
     let mut relay = Relay::default();
-    let (topology, shard) = (&context.router.shards.topology, primary.target.shard);
+    let topology = &context.router.shards.topology;
+    let shard = primary.target.shard;
     loop {
         client.flush().await?;
         tokio::select! {
