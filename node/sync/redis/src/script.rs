@@ -1,33 +1,33 @@
-//! Runs a Lua script, each time in a new interpreter. `script/sandbox.lua` lists what a script can use.
+//! Runs a Lua script on one key. `script/sandbox.lua` lists what a script can use.
 
 mod bytecode;
+mod interpreter;
+mod kept;
+mod random;
 #[cfg(test)]
 mod tests;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mlua::debug::HookTriggers;
-use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState};
+use mlua::{Lua, LuaString, Value};
 use sha1::{Digest, Sha1};
 
 use crate::command::{Command, Kind};
 use crate::operation::Slot;
 use crate::purpose::{Miss, may_be_scripted_lock};
-use crate::request::REQUEST_BYTES_MAX;
 use crate::{REPLY_BYTES_MAX, Reply};
+use interpreter::Interpreter;
+pub use kept::keep_interpreter;
+use random::Random;
 
 pub const SOURCE_BYTES_MAX: usize = 64 << 10;
-const MEMORY_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: u32 = 10_000_000;
-const STEPS_PER_CHECK: u32 = 100;
 pub const TIME_MAX: Duration = Duration::from_secs(2);
 /// The limit for nested tables in a reply. Protobuf allows 100 levels, and needs two for each.
 const DEPTH_MAX: usize = 32;
-/// Lua's own message.
-const NO_MEMORY: &[u8] = b"not enough memory";
 
 /// The name of a script for `EVALSHA`.
 pub fn digest(source: &[u8]) -> String {
@@ -36,7 +36,8 @@ pub fn digest(source: &[u8]) -> String {
 
 /// Compiles the script without running it.
 pub fn check(source: &[u8]) -> Result<(), Reply> {
-    interpreter().and_then(|lua| bytecode::script(&lua, source).map(drop)).map_err(|error| failure(&error))
+    let compiled = interpreter::empty().and_then(|lua| bytecode::script(&lua, source).map(drop));
+    compiled.map_err(|error| failure(&error))
 }
 
 /// `began`: the start of the time limit. A script that exceeds a limit changes nothing. After any other error, the
@@ -53,16 +54,15 @@ pub(crate) fn run_and_trace(
     began: Instant,
 ) -> (Reply, bool) {
     let (key, slot) = key.unzip();
-    let copy = RefCell::new(slot.as_deref().cloned().unwrap_or_default());
-    let run = Rc::new(Run {
-        key: key.cloned(),
-        slot: copy,
-        steps: Cell::new(0),
-        began,
-        miss: Cell::default(),
-        fatal: OnceCell::new(),
+    let new_run = || Rc::new(Run::new(key.cloned(), slot.as_deref().cloned().unwrap_or_default(), began));
+
+    let mut run = new_run();
+    let outcome = kept::execute(&run, source, arguments).unwrap_or_else(|| {
+        run = new_run();
+        Interpreter::new()?.execute_once(&run, source, arguments)
     });
-    match execute(&run, source, arguments) {
+
+    match outcome {
         Ok(reply) => {
             let Some((key, slot)) = key.zip(slot) else { return (reply, false) };
             let miss = run.miss.get();
@@ -75,20 +75,35 @@ pub(crate) fn run_and_trace(
     }
 }
 
+/// The state of one call outside of Lua. Dropping it undoes the call.
 struct Run {
     key: Option<Bytes>,
     slot: RefCell<Slot>,
     steps: Cell<u32>,
     miss: Cell<Miss>,
     began: Instant,
-    /// An error that the script may not catch.
-    fatal: OnceCell<mlua::Error>,
+    random: RefCell<Random>,
+    /// The script has caught an error that a new interpreter might not have raised.
+    needs_new_interpreter: Cell<bool>,
 }
 
 impl Run {
+    fn new(key: Option<Bytes>, slot: Slot, began: Instant) -> Self {
+        Self {
+            key,
+            slot: RefCell::new(slot),
+            steps: Cell::new(0),
+            miss: Cell::default(),
+            began,
+            random: RefCell::default(),
+            needs_new_interpreter: Cell::new(false),
+        }
+    }
+
+    /// The script may not catch these errors.
     fn check(&self) -> mlua::Result<()> {
-        if let Some(error) = self.fatal.get() {
-            return Err(error.clone());
+        if self.needs_new_interpreter.get() {
+            return Err(mlua::Error::MemoryError(String::new()));
         }
         if self.steps.get() > STEPS_MAX || self.began.elapsed() > TIME_MAX {
             let seconds = TIME_MAX.as_secs();
@@ -125,93 +140,6 @@ impl Run {
             self.miss.set(self.miss.get().max(miss));
         }
         Ok(combine.apply(steps.iter().map(|step| slot.apply(step)).collect()))
-    }
-}
-
-/// It collects no garbage until the caller restarts that.
-fn interpreter() -> mlua::Result<Lua> {
-    // When the first handle is dropped, it collects all garbage twice. That is cheapest while the interpreter is empty.
-    let first_handle = Lua::new_with(StdLib::NONE, LuaOptions::default())?;
-    let lua = first_handle.clone();
-    drop(first_handle);
-
-    lua.gc_stop();
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-    Ok(lua)
-}
-
-fn execute(run: &Rc<Run>, source: &[u8], arguments: &[Bytes]) -> mlua::Result<Reply> {
-    let lua = interpreter()?;
-    let (call, globals) = sandbox(&lua, run)?;
-    for (name, values) in [("KEYS", run.key.as_slice()), ("ARGV", arguments)] {
-        let list = lua.create_table()?;
-        for value in values {
-            list.raw_push(lua.create_string(value)?)?;
-        }
-        globals.raw_set(name, list)?;
-    }
-    let script = bytecode::script(&lua, source)?;
-    script.set_environment(globals)?;
-    let counted = Rc::clone(run);
-    lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_PER_CHECK), move |_, _| {
-        counted.steps.set(counted.steps.get().saturating_add(STEPS_PER_CHECK));
-        counted.check().map(|()| VmState::Continue)
-    })?;
-    lua.gc_restart();
-    let (is_ok, value): (bool, Value) = call.call(script)?;
-    match value {
-        Value::Error(error) if !is_ok => Err(*error),
-        Value::String(text) if !is_ok && *text.as_bytes() == *NO_MEMORY => {
-            Err(mlua::Error::MemoryError(String::new()))
-        }
-        Value::String(text) if !is_ok => Ok(Reply::error(line(&text))),
-        value => Ok(match from_lua(&value, 0, &mut 0)? {
-            error @ Reply::Error(_) => error,
-            reply if is_ok => reply,
-            _ => Reply::error("the script failed"),
-        }),
-    }
-}
-
-fn sandbox(lua: &Lua, run: &Rc<Run>) -> mlua::Result<(Function, Table)> {
-    let (commanding, checking) = (Rc::clone(run), Rc::clone(run));
-    let command = lua.create_function(move |lua, list: Table| {
-        let (mut arguments, mut bytes) = (Vec::new(), 0);
-        for argument in list.sequence_values::<LuaString>() {
-            let argument = Bytes::copy_from_slice(&argument?.as_bytes());
-            bytes += argument.len();
-            if bytes > REQUEST_BYTES_MAX {
-                return Err(mlua::Error::runtime("a request may have at most 8 MiB"));
-            }
-            arguments.push(argument);
-        }
-        let reply = commanding.command(arguments).unwrap_or_else(|error| error);
-        to_lua(lua, if reply.size_bytes() > REPLY_BYTES_MAX { Reply::too_large() } else { reply })
-    })?;
-    let check = lua.create_function(move |_, ()| checking.check())?;
-    let sha1hex = lua.create_function(|_, text: LuaString| Ok(digest(&text.as_bytes())))?;
-    let opening = Rc::clone(run);
-    let open = lua.create_function(move |lua, (name, helpers): (String, MultiValue)| {
-        open_library(lua, &name, helpers).inspect_err(|error| _ = opening.fatal.set(error.clone()))
-    })?;
-
-    let (call, of_strings, globals) = bytecode::SANDBOX.load(lua)?.call((command, check, sha1hex, open))?;
-    lua.set_type_metatable::<LuaString>(of_strings);
-    Ok((call, globals))
-}
-
-/// After an error, the library may be open without its limits. So the script must not continue.
-fn open_library(lua: &Lua, name: &str, helpers: MultiValue) -> mlua::Result<MultiValue> {
-    let (library, limits) = match name {
-        "string" => (StdLib::STRING, Some(&bytecode::STRING)),
-        "table" => (StdLib::TABLE, Some(&bytecode::TABLE)),
-        _ => (StdLib::MATH, None),
-    };
-
-    lua.load_std_libs(library)?;
-    match limits {
-        Some(limits) => limits.load(lua)?.call(helpers),
-        None => lua.globals().raw_get::<Table>(name)?.into_lua_multi(lua),
     }
 }
 

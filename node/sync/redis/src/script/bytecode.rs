@@ -16,6 +16,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 const ESCAPE: u8 = 0x1b;
 
 pub(super) static SANDBOX: Builtin = Builtin::new(include_str!("sandbox.lua"));
+pub(super) static MATH: Builtin = Builtin::new(include_str!("math.lua"));
 pub(super) static STRING: Builtin = Builtin::new(include_str!("string.lua"));
 pub(super) static TABLE: Builtin = Builtin::new(include_str!("table.lua"));
 

@@ -1,6 +1,6 @@
--- Returns the library `string`, with limits for its patterns, and the original `format`. See sandbox.lua.
+-- Returns the library `string`, with limits for its patterns. See sandbox.lua.
 local check = ...
-local find, gsub, rep = string.find, string.gsub, string.rep
+local find, gsub, rep, sub = string.find, string.gsub, string.rep, string.sub
 
 local function count(text, pattern)
   return select(2, gsub(text, pattern, ''))
@@ -13,7 +13,7 @@ local function limit(text, pattern, is_plain, anchor, replacement)
   local repeats = 1
   if not is_plain then
     if #pattern > 256 then error('a pattern may have at most 256 bytes', 0) end
-    repeats = count(pattern, '%%[b%d]') + (pattern:sub(1, 1) == anchor and 0 or 1)
+    repeats = count(pattern, '%%[b%d]') + (sub(pattern, 1, 1) == anchor and 0 or 1)
     if not find(pattern, '%b', 1, true) then
       pattern = gsub(gsub(pattern, '%%.', 'x'), '%[[^%]]+%]', 'x')
     end
@@ -33,4 +33,4 @@ function string.gmatch(s, p) limit(s, p, false) return gmatch(s, p) end
 function string.gsub(s, p, with, n) limit(s, p, false, '^', with) return gsub(s, p, with, n) end
 function string.rep(s, n) return s == '' and '' or rep(s, n) end
 
-return string, string.format
+return string

@@ -1,5 +1,5 @@
 -- Returns the library `table`, with limits for its positions. See sandbox.lua.
-local _, position = ...
+local position = ...
 local sort = table.sort
 
 local tables = {concat = table.concat, getn = table.getn, maxn = table.maxn}

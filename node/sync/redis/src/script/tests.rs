@@ -1,6 +1,9 @@
+mod isolation;
+
 use super::*;
 
 fn eval(source: &str) -> (Reply, Slot) {
+    keep_interpreter();
     let mut slot = Slot { value_bytes_max: 100, ..Slot::default() };
     let reply = run(source.as_bytes(), Some((&"k".into(), &mut slot)), &[], Instant::now());
     (reply, slot)
@@ -63,16 +66,42 @@ fn a_script_that_exceeds_a_limit_changes_nothing() {
 }
 
 #[test]
-fn no_error_while_a_library_opens_leaves_it_without_its_limits() {
-    let slow_pattern = "('a'):rep(30):find(('a*'):rep(20) .. 'b')";
-    for depth in 180..200 {
-        let nest = "local function nest(n) if n == 0 then return string.len('') end pcall(nest, n - 1) end";
-        let (reply, _) = eval(&format!(
-            "{nest} nest({depth}) return {{type(('').dump), (pcall(function() return {slow_pattern} end))}}"
-        ));
-        let is_limited = reply == Reply::array([Reply::bulk("nil"), Reply::NIL]);
-        assert!(is_limited || matches!(reply, Reply::Error(_)), "{depth}: {reply:?}");
+fn a_script_cannot_remove_the_limit_of_patterns() {
+    let source = "string.sub = function() return '^' end return ('a'):rep(2^16):find('a*b')";
+    assert!(error(source).0.contains("too long"));
+}
+
+#[test]
+fn a_script_may_use_its_memory_and_its_writes_take_effect_once() {
+    for work in [
+        "local text = ('x'):rep(2^22)",
+        "local list = {} for i = 1, 50000 do list[i] = {i} end",
+        "local text = ('x'):rep(2^18) for i = 1, 1000 do local garbage = text .. i end",
+        "assert(pcall(string.rep, 'x', 2^22))",
+    ] {
+        let (reply, slot) = eval(&format!("redis.call('incr', 'k') {work} return redis.call('incr', 'k')"));
+        assert_eq!((reply, slot.value), (Reply::Integer(2), Some("2".into())), "{work}");
     }
+}
+
+#[test]
+fn a_seed_gives_the_numbers_of_the_c_library() {
+    for (seed, numbers) in [
+        (0, [840_188, 513_401, 129_791, 771_358]),
+        (42, [33_470, 135_729, 728_547, 517_187]),
+        (-7, [471_993, 594_921, 944_023, 701_975]),
+        (1_767_225_600, [268_054, 169_960, 281_993, 504_571]),
+    ] {
+        let draw = "local all = {} for i = 1, 40 do all[i] = math.random(1e6) end";
+        let source = format!("math.randomseed({seed}) {draw} return {{all[1], all[14], all[27], all[40]}}");
+        assert_eq!(eval(&source).0, Reply::array(numbers.map(Reply::Integer)), "{seed}");
+    }
+    assert_eq!(
+        eval("return {math.random('-3', -3.5), math.random()}").0,
+        Reply::array([-3, 0].map(Reply::Integer))
+    );
+    assert!(error("return math.random(0)").0.contains("to 'random' (interval is empty)"));
+    assert!(error("math.randomseed()").0.contains("to 'randomseed' (number expected"));
 }
 
 proptest::proptest! {
