@@ -13,8 +13,11 @@ use crate::progress::Progress;
 
 const SIZE: &str = "QUARTET_RECOVERY_MIB";
 /// Each system, and the prefix of its test.
-const SYSTEMS: [(&str, &str); 2] =
-    [("shardeddatabase", "shard::recovery::a_busy_shard"), ("galeracluster", "galera::recovery::")];
+const SYSTEMS: [(&str, &str); 3] = [
+    ("shardeddatabase", "shard::recovery::a_busy_shard"),
+    ("galeracluster", "galera::recovery::busy_members"),
+    ("galera-backups", "galera::recovery::backups_of"),
+];
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let selected = settings::selected(settings::SYSTEMS, &SYSTEMS.map(|(system, _)| system))?;
@@ -27,7 +30,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let runner = json!(["env", format!("CARGO_BIN_EXE_quartet-node={}", node.display())]);
 
     let mut result = json!({
-        "method": "local processes with their data in /var/tmp; a sync shard with a replica and three routers, or three Galera members; \
+        "method": "local processes with their data in /var/tmp; a sync shard with a replica and three routers, or three Galera members (one for galera-backups); \
             one client updates 2,500 rows of 1 kB a second; the bucket is a StorageCluster behind a relay, with a round trip of 100 ms \
             and 20 MB/s for each connection; megabytes are those sent over the network",
         "mebibytes": mebibytes,

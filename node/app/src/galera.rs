@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
+use quartet_backup::{Backups, Budget};
 use quartet_galera::{proxy, server};
 
 use crate::process::stops;
 use crate::values::{between, duration, size};
+
+/// The memory that MariaDB needs besides its buffer pool. The operator sizes the buffer pool with the same number.
+const SERVER_MEMORY_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct Galera {
@@ -57,6 +61,9 @@ pub(crate) struct Galera {
     /// Size of InnoDB's buffer pool
     #[arg(long, env = "QUARTET_BUFFER_POOL_SIZE", value_parser = size, default_value = "128Mi")]
     pub(crate) buffer_pool_size: u64,
+    /// Memory of this container, including MariaDB; it limits the buffers of backups and restores
+    #[arg(long, env = "QUARTET_MEMORY_LIMIT", value_parser = size, default_value = "384Mi")]
+    memory_limit: u64,
     /// Refuse transactions that would overwrite changes that they have not read (innodb_snapshot_isolation)
     #[arg(long, env = "QUARTET_SNAPSHOT_ISOLATION", action = clap::ArgAction::Set, default_value_t = true)]
     pub(crate) snapshot_isolation: bool,
@@ -141,10 +148,12 @@ pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
     let options = galera.server_options.iter().map(|(name, value)| format!("{name} = {value}\n"));
     let table_names = galera.lower_case_table_names.then(|| "\nlower_case_table_names = 1\n".to_owned());
     let server_config = options.chain([galera.server_config]).chain(table_names).collect();
+    let budget =
+        Budget::for_memory(galera.memory_limit, galera.buffer_pool_size.saturating_add(SERVER_MEMORY_BYTES));
     let options = quartet_galera::Options {
         ordinal: galera.id,
         security: galera.tls.follow(None)?,
-        backups: quartet_backup::Backups::follow(&galera.backups).context("--backups")?,
+        backups: Backups::follow(&galera.backups).context("--backups")?.with_budget(budget),
         restore_point_interval: galera.restore_point_interval,
         address: galera.pod_ip,
         data: galera.data,

@@ -131,10 +131,13 @@ pub async fn start_with_hosts(
 
 /// The same, with what may be read without a key.
 pub async fn start_with_public(
-    settings: Settings,
+    mut settings: Settings,
     hosts: watch::Receiver<S3Hosts>,
     public: watch::Receiver<S3Public>,
 ) -> Result<Running, RunError> {
+    let budget = crate::backup::budget(settings.memory_bytes);
+    settings.member.backups = settings.member.backups.take().map(|backups| backups.with_budget(budget));
+
     let security = &settings.member.security;
     let members_port =
         Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?.with_tls(security, Port::Members);

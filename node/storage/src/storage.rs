@@ -75,7 +75,7 @@ impl Storage {
 
         Arc::new(Self {
             memory: Memory::new(settings.memory_bytes, shell.limits()),
-            backup: backup::State::new(settings.memory_bytes),
+            backup: backup::State::default(),
             settings,
             blocks_port: members_port.port(),
             names: NamingClient(shell.clone()),

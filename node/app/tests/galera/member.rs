@@ -49,6 +49,8 @@ pub(crate) struct Cluster {
     pub(crate) config: &'static str,
     /// The size of their gcache.
     pub(super) gcache: &'static str,
+    /// The memory that the managers are told they have.
+    pub(super) memory: &'static str,
     /// For each member, how often a full copy may replace its data. The test fails at its end if there were more.
     pub(super) allowed_copies: Vec<usize>,
     volume_bytes: Option<u64>,
@@ -86,6 +88,7 @@ impl Cluster {
             archives: false,
             config: "",
             gcache: "16M",
+            memory: "384Mi",
             allowed_copies: vec![0; shape.members],
             volume_bytes: None,
             place: Place::of_test(root.path()),
@@ -114,6 +117,7 @@ impl Cluster {
         const INTERVAL: &str = "QUARTET_RESTORE_POINT_INTERVAL";
         let config = self.server_config(member);
         let command = self.processes[member].command.env("QUARTET_SERVER_CONFIG", config);
+        command.env("QUARTET_MEMORY_LIMIT", self.memory);
         command.env_remove(INTERVAL).envs(self.archives.then_some((INTERVAL, "1s")));
         self.processes[member].start();
     }

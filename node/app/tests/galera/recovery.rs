@@ -1,4 +1,4 @@
-//! Three busy members. See [`crate::recovery`].
+//! Three busy members, and the transfers of one member beside those of `mariadb-backup`. See [`crate::recovery`].
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
@@ -49,18 +50,12 @@ async fn busy_members_recover_without_a_full_copy_and_are_restored_to_a_time() {
     fill(&cluster).await;
     let mut load = Load::start(Members { addresses: cluster.addresses.clone(), connection: None }).await;
 
-    let peer_backup = async {
-        let mut command = peer(&bucket, cluster.folder(), PEER_BACKUP);
-        command.env("SOCKET", cluster.folder().join(format!("{WITNESS}.run")).join(SOCKET));
-        run_beside(command).await;
-        bucket.bytes("peer/").await
-    };
-    load.measure(peer_backup).await.print("backup", PEER);
+    load.measure(back_up_with_peer(&bucket, &cluster, WITNESS)).await.print("backup", PEER);
     let admin = cluster.admin(WITNESS);
     let backup = async { bucket.bytes(&recovery::back_up(&admin, &target).await).await };
     load.measure(backup).await.print("backup", QUARTET);
     let (began, first_position) = (Instant::now(), replicated_bytes(&cluster).await);
-    recovery::verified(&admin).await;
+    bucket.measure_download(recovery::verified(&admin)).await.print("verification", QUARTET);
 
     // The client is on member 0, and then on member 1.
     for (step, member, how) in [("crash", 0, Signal::KILL), ("restart", 1, Signal::TERM)] {
@@ -83,11 +78,75 @@ async fn busy_members_recover_without_a_full_copy_and_are_restored_to_a_time() {
     let restored = Box::pin(restore(&bucket, time)).await;
     load.check(&ids(&restored, 0).await, count, time);
     drop(restored);
+    restore_with_peer(&bucket).await.print("restore", PEER);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_of_an_idle_and_a_busy_member_are_verified_and_restored() {
+    let bucket = DistantBucket::start().await;
+    let target = bucket.server.target(KIND, "shop-1");
+    let mut cluster = on_disk(1, &SPEC).await;
+    cluster.archives = true;
+    bucket::set_target(cluster.folder(), &target);
+    cluster.start_all().await;
+    fill(&cluster).await;
+    let admin = cluster.admin(0);
+
+    for (state, is_busy) in [("idle", false), ("busy", true)] {
+        let members = Members { addresses: cluster.addresses.clone(), connection: None };
+        let mut load = OptionFuture::from(is_busy.then(|| Load::start(members))).await;
+        let step = format!("{state} backup");
+        measure(load.as_ref(), back_up_with_peer(&bucket, &cluster, 0)).await.print(&step, PEER);
+
+        let count = load.as_ref().map_or(0, Load::count);
+        let mut name = String::new();
+        let backup = async {
+            name = recovery::back_up(&admin, &target).await;
+            bucket.bytes(&name).await
+        };
+        measure(load.as_ref(), backup).await.print(&step, QUARTET);
+        OptionFuture::from(load.as_mut().map(Load::stop)).await;
+
+        let verified = finally("the backup is verified", async || {
+            admin.checked_backups(None).await.ok()?.checks.verified.contains_key(&name).then_some(())
+        });
+        bucket.measure_download(verified).await.print("verification", QUARTET);
+
+        let step = format!("restore of the {state} backup");
+        let restored = Box::pin(begin_restore(&bucket.server.restore(KIND, &name))).await;
+        bucket.measure_download(copied(&restored)).await.print(&step, QUARTET);
+        serves(&restored).await;
+        let rows = "SELECT COUNT(*) FROM shop.bulk";
+        assert_eq!(restored.rows(0, rows).await, cluster.rows(0, rows).await);
+        if let Some(load) = &load {
+            load.check(&ids(&restored, 0).await, count, Timestamp::MAX);
+        }
+        drop(restored);
+        restore_with_peer(&bucket).await.print(&step, PEER);
+    }
+}
+
+/// `work` returns the bytes that it has copied.
+async fn measure(load: Option<&Load>, work: impl Future<Output = u64>) -> Figure {
+    if let Some(load) = load {
+        return load.measure(work).await;
+    }
+    let began = Instant::now();
+    let bytes = Box::pin(work).await;
+    Figure { time: began.elapsed(), bytes, pause: None }
+}
+
+/// Returns the size of the backup.
+async fn back_up_with_peer(bucket: &DistantBucket, cluster: &Cluster, member: usize) -> u64 {
+    let mut command = peer(bucket, cluster.folder(), PEER_BACKUP);
+    command.env("SOCKET", cluster.folder().join(format!("{member}.run")).join(SOCKET));
+    run_beside(command).await;
+    bucket.bytes("peer/").await
+}
+
+async fn restore_with_peer(bucket: &DistantBucket) -> Figure {
     let folder = tempfile::tempdir().unwrap();
-    bucket
-        .measure_download(run_beside(peer(&bucket, folder.path(), PEER_RESTORE)))
-        .await
-        .print("restore", PEER);
+    bucket.measure_download(run_beside(peer(bucket, folder.path(), PEER_RESTORE))).await
 }
 
 async fn on_disk(members: usize, spec: &Spec) -> Cluster {
@@ -95,6 +154,7 @@ async fn on_disk(members: usize, spec: &Spec) -> Cluster {
     let mut cluster = Cluster::in_folder(tempfile::tempdir().unwrap(), shape, spec).await;
     cluster.config = "innodb_buffer_pool_size = 512M";
     cluster.gcache = "1G";
+    cluster.memory = "2Gi";
     cluster
 }
 
@@ -123,17 +183,28 @@ async fn restart(cluster: &mut Cluster, member: usize, how: Signal) -> u64 {
 
 async fn restore(bucket: &DistantBucket, time: Timestamp) -> Cluster {
     let restore = Restore { time: Some(time), ..bucket.server.restore(KIND, LATEST) };
-    let mut new = on_disk(1, &NEW).await;
-    bucket::set_restore(new.folder(), &restore);
-    new.start(0);
-    bucket::choose(&new.admin(0), new.folder(), &restore).await.unwrap();
-    new.grant(MemberState::Empty).await;
-
-    let copy = finally("the replay begins", async || recovery::replays(&new.admin(0).journal().await.ok()?));
-    bucket.measure_download(copy).await.print("restore", QUARTET);
-    let replay = finally("it serves", async || new.connect(0, "app", NEW.password).await.ok().map(drop));
-    bucket.measure_download(replay).await.print("replay", QUARTET);
+    let new = Box::pin(begin_restore(&restore)).await;
+    bucket.measure_download(copied(&new)).await.print("restore", QUARTET);
+    bucket.measure_download(serves(&new)).await.print("replay", QUARTET);
     new
+}
+
+async fn begin_restore(restore: &Restore) -> Cluster {
+    let mut new = on_disk(1, &NEW).await;
+    bucket::set_restore(new.folder(), restore);
+    new.start(0);
+    bucket::choose(&new.admin(0), new.folder(), restore).await.unwrap();
+    new.grant(MemberState::Empty).await;
+    new
+}
+
+/// Waits until the backup is downloaded and prepared, which is all that the peer does.
+async fn copied(new: &Cluster) {
+    finally("the replay begins", async || recovery::replays(&new.admin(0).journal().await.ok()?)).await;
+}
+
+async fn serves(new: &Cluster) {
+    finally("it serves", async || new.connect(0, "app", NEW.password).await.ok().map(drop)).await;
 }
 
 /// Waits for a restore point after `time`, and returns it.

@@ -43,7 +43,7 @@ async fn a_busy_shard_recovers_without_a_full_copy_and_is_restored_to_a_time() {
         bucket.bytes("old/pgbackrest/backup/").await
     };
     load.measure(backup).await.print("backup", QUARTET);
-    recovery::verified(&admin).await;
+    bucket.measure_download(recovery::verified(&admin)).await.print("verification", QUARTET);
 
     for (step, change) in
         [("crash", Change::Crash), ("switchover", Change::Switchover), ("restart", Change::Restart)]

@@ -59,6 +59,10 @@ const REVOKED: [&str; 4] = ["InvalidAccessKeyId", "InvalidToken", "InvalidTokenI
 /// A member's settings, and which of their buckets is meant.
 pub(crate) type Followed = (Backups, fn(&Backups) -> Option<(Bucket, RequestStyle)>);
 
+/// An extension of a request whose sender has already hashed the body.
+#[derive(Clone, Copy)]
+pub(crate) struct BodySha256(pub(crate) [u8; 32]);
+
 #[derive(Clone)]
 pub(crate) struct Connection {
     followed: Option<Followed>,
@@ -298,7 +302,7 @@ impl Access {
 }
 
 /// Object Lock demands a checksum of each PUT, and every S3 knows `Content-MD5`. Also returns the SHA-256 of the body.
-async fn with_checksum(request: HttpRequest) -> Result<(HttpRequest, Vec<u8>), axum::BoxError> {
+pub(crate) async fn with_checksum(request: HttpRequest) -> Result<(HttpRequest, Vec<u8>), axum::BoxError> {
     let (mut head, body) = request.into_parts();
     let body = to_bytes(Body::new(body), usize::MAX).await?;
     let hash = move || {
@@ -306,7 +310,10 @@ async fn with_checksum(request: HttpRequest) -> Result<(HttpRequest, Vec<u8>), a
             let md5 = HeaderValue::try_from(BASE64_STANDARD.encode(md5::Md5::digest(&body)))?;
             head.headers.insert("content-md5", md5);
         }
-        let sha256 = <sha2::Sha256 as sha2::Digest>::digest(&body).to_vec();
+        let sha256 = match head.extensions.remove::<BodySha256>() {
+            Some(BodySha256(known)) => known.to_vec(),
+            None => <sha2::Sha256 as sha2::Digest>::digest(&body).to_vec(),
+        };
         Ok((HttpRequest::from_parts(head, body.into()), sha256))
     };
     tokio::task::spawn_blocking(hash).await?

@@ -11,15 +11,15 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use jiff::Timestamp;
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, PutOptions, RetryConfig};
 use quartet_client::backup::options::RequestStyle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use crate::connection::{Connection, Followed, root_cause};
+use crate::connection::{BodySha256, Connection, Followed, root_cause};
 use crate::environment::Environment;
 use crate::journal::{ByteCounter, RunningTask};
-use crate::{Bucket, Error, RequestError};
+use crate::{Bucket, Budget, Error, RequestError, Transfer};
 
 const PACED_BYTES_PER_SECOND: u32 = 32 << 20;
 const PACED_REQUEST: Duration = Duration::from_millis(10);
@@ -34,9 +34,10 @@ pub struct Folder {
     path: Path,
     /// Counts the successful requests of all clones.
     answers: watch::Sender<u32>,
-    /// When the last paced read has ended.
+    /// When the last paced read has its turn.
     pace: Option<Arc<Mutex<Instant>>>,
     counter: ByteCounter,
+    budget: Budget,
 }
 
 #[derive(Clone, Debug)]
@@ -77,14 +78,15 @@ impl Folder {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let store = Arc::new(builder.build().map_err(|error| unusable(&error))?);
         let (connection, bucket) = (Some(connection), s3.bucket.clone());
-        let counter = ByteCounter::default();
-        Ok(Self { store, connection, bucket, path: Path::default(), answers, pace: None, counter }
-            .child(&s3.prefix))
+        Ok(Self { connection, bucket, answers, ..Self::of_store(store) }.child(&s3.prefix))
     }
 
     /// A folder in memory, for tests.
     pub fn in_memory() -> Self {
-        let store = Arc::new(object_store::memory::InMemory::new());
+        Self::of_store(Arc::new(object_store::memory::InMemory::new()))
+    }
+
+    pub(crate) fn of_store(store: Arc<dyn ObjectStore>) -> Self {
         Self {
             store,
             connection: None,
@@ -93,10 +95,20 @@ impl Folder {
             answers: watch::Sender::new(0),
             pace: None,
             counter: ByteCounter::default(),
+            budget: Budget::default(),
         }
     }
 
-    /// Limits [`Self::get`] of the result and its clones to 32 MiB and 100 objects a second.
+    pub(crate) fn with_budget(self, budget: Budget) -> Self {
+        Self { budget, ..self }
+    }
+
+    /// A new transfer, within the budget of the process.
+    pub fn transfer(&self) -> Transfer {
+        self.budget.transfer()
+    }
+
+    /// Limits the reads of the result and its clones to 32 MiB and 100 objects a second.
     #[must_use]
     pub fn paced(&self) -> Self {
         Self { pace: Some(Arc::new(Mutex::new(Instant::now()))), ..self.clone() }
@@ -127,21 +139,33 @@ impl Folder {
     }
 
     pub async fn put(&self, name: &str, content: impl Into<Bytes>) -> Result<(), Error> {
-        let content: Bytes = content.into();
-        let bytes = content.len();
-        let put = self.store.put(&self.key(name), content.into()).await;
-        put.map_err(|error| self.failed("write", name, &error))?;
-        self.counter.add(bytes);
-        Ok(())
+        self.put_with(name, content.into(), PutOptions::default()).await
+    }
+
+    /// Like [`Self::put`], but the request is signed without hashing the content again.
+    pub(crate) async fn put_hashed(&self, name: &str, content: Bytes, sha256: [u8; 32]) -> Result<(), Error> {
+        let mut options = PutOptions::default();
+        options.extensions.insert(BodySha256(sha256));
+        self.put_with(name, content, options).await
     }
 
     pub async fn get(&self, name: &str) -> Result<Bytes, Error> {
-        self.received(name, async { self.store.get(&self.key(name)).await?.bytes().await }.await).await
+        let content = self.get_unpaced(name).await?;
+        self.wait_for_turn(content.len() as u64).await;
+        Ok(content)
     }
 
-    /// Reads a range of bytes, for objects that do not fit into memory.
+    /// Like [`Self::get`], but a paced folder waits before the request, so that concurrent reads begin at its pace.
+    /// `bytes` is the expected size, and is not checked.
+    pub async fn get_sized(&self, name: &str, bytes: u64) -> Result<Bytes, Error> {
+        self.wait_for_turn(bytes).await;
+        self.get_unpaced(name).await
+    }
+
+    /// Reads a range of bytes, for objects that do not fit into memory. It is paced like [`Self::get_sized`].
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
-        self.received(name, self.store.get_range(&self.key(name), range).await).await
+        self.wait_for_turn(range.end.saturating_sub(range.start)).await;
+        self.received(name, self.store.get_range(&self.key(name), range).await)
     }
 
     /// Signs and repeats another program's request, whose path begins with the bucket. The status 404 proves that the object
@@ -159,21 +183,35 @@ impl Folder {
         self.relay(request, body).await.map_err(RequestError::into_error)
     }
 
-    async fn received(&self, name: &str, got: object_store::Result<Bytes>) -> Result<Bytes, Error> {
+    async fn put_with(&self, name: &str, content: Bytes, options: PutOptions) -> Result<(), Error> {
+        let bytes = content.len();
+        let put = self.store.put_opts(&self.key(name), content.into(), options).await;
+        put.map_err(|error| self.failed("write", name, &error))?;
+        self.counter.add(bytes);
+        Ok(())
+    }
+
+    async fn get_unpaced(&self, name: &str) -> Result<Bytes, Error> {
+        self.received(name, async { self.store.get(&self.key(name)).await?.bytes().await }.await)
+    }
+
+    fn received(&self, name: &str, got: object_store::Result<Bytes>) -> Result<Bytes, Error> {
         let content = match got {
             Err(object_store::Error::NotFound { .. }) => Err(Error::Missing(self.child(name).to_string())),
             got => got.map_err(|error| self.failed("read", name, &error)),
         }?;
         self.counter.add(content.len());
-        if let Some(pace) = &self.pace {
-            let cost = PACED_REQUEST.max(Duration::from_secs(content.len() as u64) / PACED_BYTES_PER_SECOND);
-            let mut last = pace.lock().await;
-            let end = Instant::now().max(*last + cost);
-            *last = end;
-            drop(last);
-            tokio::time::sleep_until(end).await;
-        }
         Ok(content)
+    }
+
+    async fn wait_for_turn(&self, bytes: u64) {
+        let Some(pace) = &self.pace else { return };
+        let cost = PACED_REQUEST.max(Duration::from_secs(bytes) / PACED_BYTES_PER_SECOND);
+        let mut last = pace.lock().await;
+        let turn = Instant::now().max(*last + cost);
+        *last = turn;
+        drop(last);
+        tokio::time::sleep_until(turn).await;
     }
 
     /// Names and sizes of [`Self::objects`].

@@ -17,6 +17,7 @@
 //! | [`Source`] | what a kind contributes |
 //! | [`Writer`], [`Reader`] | one backup |
 //! | [`Folder`] | plain objects |
+//! | [`Budget`], [`ReadAhead`] | the memory for pieces under way, and downloads in order |
 //! | [`Journal`] | how far backups and other long tasks are, and the failures of a server |
 //! | [`catalog`] | lists and chooses backups |
 //!
@@ -24,6 +25,7 @@
 
 mod agent;
 mod bookmark;
+mod budget;
 pub mod catalog;
 mod checker;
 mod connection;
@@ -32,6 +34,7 @@ mod folder;
 mod inventory;
 mod journal;
 mod parts;
+mod read_ahead;
 mod retention;
 mod role;
 mod settings;
@@ -43,11 +46,13 @@ use std::collections::BTreeMap;
 
 pub use async_trait::async_trait;
 pub use bookmark::Bookmark;
+pub use budget::{Budget, Reservation, Transfer};
 pub use connection::public_cas;
 pub use folder::{Folder, Object};
 pub use journal::{Journal, RunningTask};
 pub use parts::{Manifest, Reader, Writer};
 pub use quartet_client::backup::{Archive, Bucket, Chosen, Restore, Target};
+pub use read_ahead::{Download, ReadAhead, VERIFIED_AT_ONCE};
 use serde_json::Value;
 pub use settings::Backups;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use jiff::Timestamp;
 use quartet_client::backup::{Summary, parse_name};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::bookmark::{Bookmark, Bookmarks};
-use crate::{Error, Folder, Object, RunningTask};
+use crate::{Download, Error, Folder, Object, ReadAhead, RunningTask, VERIFIED_AT_ONCE};
 
 pub(crate) const STARTED: &str = "started";
 pub(crate) const MANIFEST: &str = "manifest.json";
@@ -26,8 +26,9 @@ pub(crate) const VERIFIED: &str = "verified";
 const DAMAGED: &str = "damaged";
 const CAUSE_CHARS_MAX: usize = 500;
 const FORMAT: u32 = 1;
-const PIECE_BYTES: u64 = if cfg!(test) { 100 } else { 8 << 20 };
-const PIECES_AT_ONCE: usize = 3;
+pub(crate) const PIECE_BYTES: u64 = if cfg!(test) { 100 } else { 8 << 20 };
+/// Fewer if the [`crate::Budget`] has no room for them.
+const PIECES_AT_ONCE: usize = 8;
 
 /// Stored as two lines of JSON. The second has the checksum of the first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,24 +130,30 @@ impl Writer {
         name: &str,
         mut content: impl AsyncRead + Unpin + Send,
     ) -> Result<(), Error> {
-        let (folder, mut uploads, mut pieces) =
-            (self.cluster.child(self.name()), JoinSet::new(), BTreeMap::new());
+        let folder = self.cluster.child(self.name());
+        let transfer = folder.transfer();
+        let (mut uploads, mut pieces) = (JoinSet::new(), BTreeMap::new());
         let mut has_ended = false;
         while !has_ended || !uploads.is_empty() {
-            if has_ended || uploads.len() == PIECES_AT_ONCE {
-                let Some(uploaded) = uploads.join_next().await else { break };
+            let must_wait = has_ended || uploads.len() == PIECES_AT_ONCE;
+            let ended = if must_wait { uploads.join_next().await } else { uploads.try_join_next() };
+            if let Some(uploaded) = ended {
                 pieces.extend([uploaded.map_err(interrupted)??]);
                 continue;
             }
-            let mut piece = Vec::new();
+
+            let memory = transfer.reserve(PIECE_BYTES).await;
+            let mut piece = Vec::with_capacity(usize::try_from(PIECE_BYTES).unwrap_or(0));
             let read = (&mut content).take(PIECE_BYTES).read_to_end(&mut piece).await;
             let bytes = read.map_err(|error| Error::caused(format!("cannot read {name}"), &error))? as u64;
             has_ended = bytes < PIECE_BYTES;
+
             let number = pieces.len() + uploads.len();
             let (folder, key, piece) = (folder.clone(), key(name, number), Bytes::from(piece));
             uploads.spawn(async move {
+                let _memory = memory;
                 let sha256 = checksum(piece.clone()).await?;
-                folder.put(&key, piece).await.map(|()| (number, Piece { bytes, sha256 }))
+                folder.put_hashed(&key, piece, sha256.0).await.map(|()| (number, Piece { bytes, sha256 }))
             });
             self.add_bytes(bytes);
         }
@@ -238,14 +245,11 @@ impl Reader {
         let folder = self.folder();
         let pieces =
             self.manifest.parts.0.get(name).ok_or_else(|| Error::Missing(folder.child(name).to_string()))?;
-        let download = |(number, piece): (usize, Piece)| {
-            // A task, so that the connection is read while `into` is slow.
-            tokio::spawn(piece.read(folder.clone(), key(name, number)))
-        };
         let unwritten = |error: std::io::Error| Error::caused(format!("cannot write {name}"), &error);
-        let mut contents = stream::iter(pieces.clone()).enumerate().map(download).buffered(PIECES_AT_ONCE);
-        while let Some(content) = contents.next().await {
-            into.write_all(&content.map_err(interrupted)??).await.map_err(unwritten)?;
+        let mut contents = self.read_ahead(name, pieces, 0, PIECES_AT_ONCE);
+        for _ in pieces {
+            let content = contents.next_piece().await?;
+            into.write_all(&content).await.map_err(unwritten)?;
         }
         into.flush().await.map_err(unwritten)
     }
@@ -260,16 +264,17 @@ impl Reader {
         self.folder().delete(vec![VERIFIED.into()]).await
     }
 
-    /// Checks the pieces that no earlier attempt has checked, one at a time.
+    /// Checks the pieces that no earlier attempt has checked.
     pub(crate) async fn read_back(&self) -> Result<(), Error> {
         for (part, pieces) in &*self.manifest.parts.0 {
             let mut bookmark = self.bookmark(&format!("parts/{part}")).await?;
-            for (number, piece) in pieces.iter().enumerate() {
-                let key = key(part, number);
-                if key.as_str() > bookmark.start() {
-                    piece.clone().read(self.folder(), key.clone()).await?;
-                    bookmark.advance(&key).await?;
-                }
+            let first = (0..pieces.len())
+                .take_while(|number| key(part, *number).as_str() <= bookmark.start())
+                .count();
+            let mut contents = self.read_ahead(part, pieces, first, VERIFIED_AT_ONCE);
+            for number in first..pieces.len() {
+                contents.next_piece().await?;
+                bookmark.advance(&key(part, number)).await?;
             }
         }
         Ok(())
@@ -292,6 +297,21 @@ impl Reader {
         Self { cluster, ..self.clone() }
     }
 
+    /// The checked contents of the pieces from number `first` on.
+    fn read_ahead<'a>(
+        &self,
+        part: &'a str,
+        pieces: &'a [Piece],
+        first: usize,
+        at_once: usize,
+    ) -> ReadAhead<'a> {
+        let folder = self.folder();
+        let downloads = pieces.iter().enumerate().skip(first).map(move |(number, piece)| {
+            Download::new(piece.bytes, piece.clone().read(folder.clone(), key(part, number)))
+        });
+        ReadAhead::new(&self.cluster, at_once, downloads)
+    }
+
     fn folder(&self) -> Folder {
         self.cluster.child(&self.manifest.summary.name)
     }
@@ -301,7 +321,7 @@ impl Piece {
     /// One wrong answer does not prove that the object is damaged.
     async fn read(self, folder: Folder, key: String) -> Result<Bytes, Error> {
         for _ in 0..2 {
-            let content = folder.get(&key).await?;
+            let content = folder.get_sized(&key, self.bytes).await?;
             if checksum(content.clone()).await? == self.sha256 {
                 return Ok(content);
             }
@@ -380,6 +400,6 @@ async fn checksum(content: Bytes) -> Result<Checksum, Error> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn interrupted(error: JoinError) -> Error {
+pub(crate) fn interrupted(error: JoinError) -> Error {
     Error::caused("a transfer was interrupted", &error)
 }

@@ -13,10 +13,12 @@ use quartet_supervise::files::{self, FileError};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::connection::{Waits, is_same_place};
+use crate::connection::{Followed, Waits, is_same_place};
 use crate::environment::Environment;
 use crate::retention::Retention;
-use crate::{Bucket, Chosen, Error, Folder, Journal, Reader, Restore, Source, Target, agent, catalog};
+use crate::{
+    Bucket, Budget, Chosen, Error, Folder, Journal, Reader, Restore, Source, Target, agent, catalog,
+};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
@@ -30,6 +32,7 @@ pub struct Backups {
     retry: Arc<Mutex<Weak<String>>>,
     pub(crate) waits: Waits,
     journal: Journal,
+    budget: Budget,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,6 +51,12 @@ impl Backups {
         let folder = folder.to_owned();
         let files = files::follow(move || Files::read(&folder))?;
         Ok(Self { files, ..Self::default() })
+    }
+
+    /// All folders that the result and its clones open share this budget, instead of the default one.
+    #[must_use]
+    pub fn with_budget(self, budget: Budget) -> Self {
+        Self { budget, ..self }
     }
 
     pub fn target(&self) -> Option<Target> {
@@ -84,18 +93,18 @@ impl Backups {
     /// their current key.
     pub fn open(&self, s3: &Bucket) -> Result<Folder, Error> {
         let style = self.target_style(s3)?;
-        Folder::connect(s3, style, Some((self.clone(), Self::target_bucket)), Environment::of_process())
+        self.connect(s3, style, Some((self.clone(), Self::target_bucket)))
     }
 
     /// Like [`Self::open`], but a request is repeated for only 15 s, and later settings have no effect.
     pub fn open_briefly(&self, s3: &Bucket) -> Result<Folder, Error> {
-        Folder::connect(s3, self.target_style(s3)?, None, Environment::of_process())
+        self.connect(s3, self.target_style(s3)?, None)
     }
 
     /// Like [`Self::open`], for [`Self::restore`].
     pub fn open_restore(&self, s3: &Bucket) -> Result<Folder, Error> {
         let style = self.files.borrow().restore_style.clone();
-        Folder::connect(s3, style, Some((self.clone(), Self::restore_bucket)), Environment::of_process())
+        self.connect(s3, style, Some((self.clone(), Self::restore_bucket)))
     }
 
     /// Waits for a change since the last call.
@@ -173,6 +182,10 @@ impl Backups {
         Some(retention.differential(self.full_every().is_some()))
     }
 
+    fn connect(&self, s3: &Bucket, style: RequestStyle, followed: Option<Followed>) -> Result<Folder, Error> {
+        Ok(Folder::connect(s3, style, followed, Environment::of_process())?.with_budget(self.budget.clone()))
+    }
+
     /// Fails if the settings name another place by now: nobody knows then whether uploads to `s3` need a header.
     fn target_style(&self, s3: &Bucket) -> Result<RequestStyle, Error> {
         let current = self.target_bucket().filter(|(current, _)| is_same_place(current, s3));
@@ -229,6 +242,7 @@ impl Default for Backups {
             retry: Arc::default(),
             waits: Waits::default(),
             journal: Journal::default(),
+            budget: Budget::default(),
         }
     }
 }

@@ -1,5 +1,7 @@
+mod distant;
 mod retention;
 mod role;
+mod transfers;
 
 use std::collections::BTreeMap;
 

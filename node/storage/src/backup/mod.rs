@@ -14,11 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use quartet_backup::{Error, Folder, Manifest, Reader, Restore, Source, Writer, catalog};
+use quartet_backup::{Budget, Error, Folder, Manifest, Reader, Restore, Source, Writer, catalog};
 use quartet_member::Snapshots;
 use quartet_replica::Pieces;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use pool::Pool;
 pub(crate) use restore::{
@@ -38,22 +37,20 @@ const FILES_AT_ONCE: usize = 16;
 const PASSES_MAX: usize = 8;
 const DELETED_AT_ONCE: usize = 1000;
 
+/// With a transfer's own piece, the pieces under way take 1/32 of the member's memory.
+pub(crate) fn budget(memory_bytes: u64) -> Budget {
+    Budget::new((memory_bytes / 32).clamp(2 * pool::PIECE_BYTES, 16 * pool::PIECE_BYTES) - pool::PIECE_BYTES)
+}
+
 /// A member's part in backups and restores.
+#[derive(Default)]
 pub(crate) struct State {
     /// Set while this member takes a backup.
     running: AtomicBool,
-    /// Bytes for the pieces of blocks on their way to or from the bucket.
-    memory: Arc<Semaphore>,
     pub(crate) restore: restore::Fetcher,
 }
 
 impl State {
-    pub(crate) fn new(memory_bytes: u64) -> Self {
-        let bytes = (memory_bytes / 32).clamp(2 * pool::PIECE_BYTES, 16 * pool::PIECE_BYTES);
-        let memory = Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0)));
-        Self { running: AtomicBool::new(false), restore: restore::Fetcher::new(Arc::clone(&memory)), memory }
-    }
-
     pub(crate) fn is_running(&self) -> bool {
         self.running.load(Ordering::SeqCst)
     }
@@ -92,7 +89,7 @@ struct Pass {
 impl Source for Backup {
     async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error> {
         self.check_target(backup).await?;
-        let pool = self.pool(backup.cluster());
+        let pool = Pool::new(backup.cluster());
         let _running = Running::begin(&self.storage.backup);
         let mut saved = self.snapshots.save().await?;
         if self.storage.view.layout().restoring {
@@ -126,11 +123,11 @@ impl Source for Backup {
     }
 
     async fn check(&self, cluster: &Folder, backups: &[Reader]) -> Result<BTreeMap<String, String>, Error> {
-        verify::lacking(&self.pool(cluster), backups).await
+        verify::lacking(&Pool::new(cluster), backups).await
     }
 
     async fn verify(&self, backup: &Reader, verified: Option<&Reader>) -> Result<(), Error> {
-        verify::read_back(&self.storage, &self.pool(backup.cluster()), backup, verified).await
+        verify::read_back(&self.storage, &Pool::new(backup.cluster()), backup, verified).await
     }
 
     async fn prune(&self, cluster: &Folder, kept: &[Manifest]) -> Result<(), Error> {
@@ -160,10 +157,6 @@ impl Source for Backup {
 }
 
 impl Backup {
-    fn pool(&self, cluster: &Folder) -> Pool {
-        Pool::new(cluster, Arc::clone(&self.storage.backup.memory))
-    }
-
     /// Refuses this cluster's own S3, where each backup would contain all earlier ones.
     async fn check_target(&self, backup: &Writer) -> Result<(), Error> {
         let started = backup.cluster().child(backup.name()).child("started").to_string();

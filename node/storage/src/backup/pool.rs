@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use quartet_backup::{Error, Folder, Object, RunningTask};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use quartet_backup::{Error, Folder, Object, RunningTask, Transfer};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -30,7 +29,7 @@ pub(super) type Mark = [u8; 16];
 #[derive(Clone)]
 pub(super) struct Pool {
     pub(super) folder: Folder,
-    memory: Arc<Semaphore>,
+    transfer: Transfer,
 }
 
 pub(super) struct Piece {
@@ -76,8 +75,8 @@ impl Piece {
 }
 
 impl Pool {
-    pub(super) fn new(cluster: &Folder, memory: Arc<Semaphore>) -> Self {
-        Self { folder: folder(cluster), memory }
+    pub(super) fn new(cluster: &Folder) -> Self {
+        Self { folder: folder(cluster), transfer: cluster.transfer() }
     }
 
     pub(super) fn counting(self, task: &RunningTask) -> Self {
@@ -98,7 +97,7 @@ impl Pool {
         let rest = pieces(file).skip(usize::try_from(first).unwrap_or(usize::MAX));
         let read = stream::try_unfold((reader, rest), |(mut reader, mut rest)| async move {
             let Some(piece) = rest.next() else { return Ok(None) };
-            let memory = self.reserve(piece.bytes).await;
+            let memory = self.transfer.reserve(piece.bytes).await;
             let content = read(&mut reader, piece.bytes).await.map_err(Unsent::Unreadable)?;
             Ok(Some(((piece, content, memory), (reader, rest))))
         });
@@ -114,7 +113,7 @@ impl Pool {
     pub(super) async fn fetch(&self, storage: &Storage, file: &File) -> Result<(), Error> {
         let unwritten = |error: BlockError| Error::new(error.to_string());
         let get = |piece: Piece| async move {
-            let memory = self.reserve(piece.bytes).await;
+            let memory = self.transfer.reserve(piece.bytes).await;
             let content = self.folder.get(&piece.name).await?;
             if content.len() as u64 != piece.bytes {
                 return Err(Error::Damaged(self.folder.child(&piece.name).to_string()));
@@ -141,15 +140,10 @@ impl Pool {
     pub(super) async fn digest(&self, pieces: &BTreeMap<u64, Object>) -> Result<u128, Error> {
         let mut digests = Digests::default();
         for piece in pieces.values() {
-            let _memory = self.reserve(piece.bytes).await;
+            let _memory = self.transfer.reserve(piece.bytes).await;
             self.folder.get(&piece.name).await?.chunks(CHUNK_BYTES).for_each(|chunk| digests.push(chunk));
         }
         Ok(digests.digest())
-    }
-
-    /// The semaphore is never closed.
-    async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.memory).acquire_many_owned(u32::try_from(bytes).unwrap_or(0)).await.ok()
     }
 }
 

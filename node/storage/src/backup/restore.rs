@@ -11,15 +11,14 @@ use quartet_backup::{Backups, Error, Restore, RunningTask};
 use quartet_client::backup::{RESTORE_FILE, parse_name};
 use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
-use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::pool::Pool;
 use crate::naming::File;
 use crate::storage::Storage;
 
+#[derive(Default)]
 pub(crate) struct Fetcher {
-    memory: Arc<Semaphore>,
     /// The pool of the backup, with the settings that it was opened with.
     pool: Mutex<Option<(Restore, Pool)>>,
     /// The file whose error the operator shows.
@@ -29,10 +28,6 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(super) fn new(memory: Arc<Semaphore>) -> Self {
-        Self { memory, pool: Mutex::default(), failed: Mutex::default(), task: Mutex::default() }
-    }
-
     pub(crate) async fn fetch(&self, storage: &Storage, file: &File) -> Result<(), String> {
         let backups = storage.settings.member.backups.clone().unwrap_or_default();
         let fetched = async { self.counted(self.pool(&backups)?).fetch(storage, file).await }.await;
@@ -71,7 +66,7 @@ impl Fetcher {
         }
         let (cluster, _) =
             restore.chosen.as_ref().and_then(|it| parse_name(&it.backup)).ok_or_else(missing)?;
-        let pool = Pool::new(&backups.open_restore(&restore.s3)?.child(cluster), Arc::clone(&self.memory));
+        let pool = Pool::new(&backups.open_restore(&restore.s3)?.child(cluster));
         *known = Some((restore, pool.clone()));
         Ok(pool)
     }

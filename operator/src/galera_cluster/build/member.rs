@@ -24,6 +24,7 @@ use crate::{
     names, security,
 };
 
+const DEFAULT_MEMORY_MIB: u128 = 384;
 const DATA: &str = "/data";
 const ADMIN: &str = "/etc/quartet/admin";
 const PASSWORDS: &str = "/etc/quartet/passwords";
@@ -84,7 +85,7 @@ fn member(valid: &Valid) -> Container {
         liveness_probe: Some(liveness_probe()),
         // The operator notices by this probe that a server has stopped, so one failure is enough.
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 1, 1)),
-        resources: Some(pod::resources(&valid.spec.resources, "100m", "384Mi")),
+        resources: Some(pod::resources(&valid.spec.resources, "100m", &format!("{DEFAULT_MEMORY_MIB}Mi"))),
         security_context: Some(pod::restricted()),
         volume_mounts: Some(vec![
             mount(names::VOLUME, DATA),
@@ -101,6 +102,7 @@ fn member(valid: &Valid) -> Container {
 
 fn environment(valid: &Valid) -> Vec<EnvVar> {
     let listen = |port: u16| format!("0.0.0.0:{port}");
+    let memory_bytes = sizes::memory_bytes(&valid.spec).unwrap_or(DEFAULT_MEMORY_MIB << 20);
     let mut all = vec![
         ordinal("QUARTET_ID"),
         field("QUARTET_POD_NAME", "metadata.name"),
@@ -114,6 +116,7 @@ fn environment(valid: &Valid) -> Vec<EnvVar> {
         variable("QUARTET_TLS", ADMIN),
         variable("QUARTET_LOG_FORMAT", "json"),
         variable("QUARTET_DRAIN_TIMEOUT", "30s"),
+        variable("QUARTET_MEMORY_LIMIT", memory_bytes.to_string()),
     ];
     all.extend(server(valid).into_iter().map(|(name, value)| variable(name, value)));
     all

@@ -22,7 +22,7 @@ pub(super) fn gcache_bytes(spec: &GaleraClusterSpec) -> u128 {
 }
 
 /// The limit, or else the request.
-fn memory_bytes(spec: &GaleraClusterSpec) -> Option<u128> {
+pub(super) fn memory_bytes(spec: &GaleraClusterSpec) -> Option<u128> {
     let mut given = [&spec.resources.limits, &spec.resources.requests].into_iter().flatten();
     given.find_map(|amounts| quantity::milli(&amounts.memory.as_ref()?.0)).map(|milli| milli / 1000)
 }

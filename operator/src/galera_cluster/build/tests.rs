@@ -76,6 +76,19 @@ fn only_settings_that_need_a_restart_change_the_pod_template() {
 }
 
 #[test]
+fn a_manager_is_told_its_memory_limit_or_else_its_request() {
+    for (resources, mebibytes) in [
+        (json!({}), 384_u64),
+        (json!({"requests": {"memory": "2Gi"}}), 2048),
+        (json!({"requests": {"memory": "512Mi"}, "limits": {"memory": "1Gi"}}), 1024),
+    ] {
+        let pod = member_pod(|spec| spec.resources = serde_json::from_value(resources).unwrap());
+        let wanted = json!({"name": "QUARTET_MEMORY_LIMIT", "value": (mebibytes << 20).to_string()});
+        assert!(pod["spec"]["containers"][0]["env"].as_array().unwrap().contains(&wanted), "{wanted}");
+    }
+}
+
+#[test]
 fn managers_can_parse_the_settings() {
     let valid = valid(|_| {});
     let map = settings::settings(&valid, 5, &settings::HistoryStart::default());

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use quartet_backup::{Bookmark, Error, Folder};
+use quartet_backup::{Bookmark, Download, Error, Folder, ReadAhead, VERIFIED_AT_ONCE};
 use ruzstd::decoding::StreamingDecoder;
 use sha1::{Digest, Sha1};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -16,7 +16,8 @@ use super::segment_set::{SegmentSet, history_name};
 use super::{SEGMENT_BYTES, Store, full_label, proven, segment_name, segment_of};
 use crate::point::Mark;
 
-const PIECE_BYTES: u64 = if cfg!(test) { 7 } else { 8 << 20 };
+/// A router has little memory, so the pieces under way take only 8 MiB together.
+const PIECE_BYTES: u32 = if cfg!(test) { 7 } else { 2 << 20 };
 
 /// Base backups that were complete, so that a manifest is read again only if its folder has changed.
 #[derive(Clone, Default)]
@@ -27,6 +28,14 @@ struct Complete {
     /// Hashes of the names and sizes in its folder, and in that of its full backup.
     listing: (u64, Option<u64>),
     start: u64,
+}
+
+/// A compressed segment of WAL in the bucket.
+struct Segment {
+    name: String,
+    /// Within the folder of the WAL. It contains the checksum.
+    key: String,
+    bytes: u64,
 }
 
 impl Store {
@@ -85,31 +94,13 @@ impl Store {
         if let Some(damage) = contents.damage() {
             return Err(Error::Unusable(format!("shard {}: {damage}", mark.stanza.shard())));
         }
-        for (name, files) in &contents.objects {
-            if name.as_str() > bookmark.start() {
-                verify_object(&folder, name, files).await?;
-                bookmark.advance(name).await?;
-            }
-        }
+        verify_objects(&folder, &contents.objects, &mut bookmark).await?;
+
         let wal = self.segments().await?;
         if let Some(name) = history_name(mark.timeline) {
             wal.get(&name).await?;
         }
-        let mut names = BTreeMap::new();
-        for number in needed(contents.start, mark) {
-            let (segment, key) = (segment_name(mark.timeline, number), Some((mark.timeline, number)));
-            let folder = wal.child(&segment[..16]);
-            if !names.contains_key(&key) {
-                names = folder.list().map_ok(|(name, _)| (segment_of(&name), name)).try_collect().await?;
-            }
-            let name = names.get(&key).ok_or_else(|| Error::Missing(folder.child(&segment).to_string()))?;
-            let content = folder.get(name).await?;
-            let sha1 = blocking(move || segment_sha1(&content)).await?;
-            if sha1.is_none_or(|sha1| *name != format!("{segment}-{sha1}.zst")) {
-                return Err(Error::Damaged(folder.child(name).to_string()));
-            }
-        }
-        Ok(())
+        verify_segments(&wal, mark.timeline, needed(contents.start, mark)).await
     }
 
     /// Fails if an object is missing or too short.
@@ -140,30 +131,111 @@ fn needed(start: u64, mark: &Mark) -> Range<u64> {
     start / SEGMENT_BYTES..mark.position.0.div_ceil(SEGMENT_BYTES)
 }
 
-async fn verify_object(folder: &Folder, name: &str, files: &[Stored]) -> Result<(), Error> {
-    // What is left of the last piece, and its position.
-    let (mut piece, mut at) = (Bytes::new(), 0);
-    for Stored { range, sha1: wanted } in files {
-        if at != range.start {
-            (piece, at) = (Bytes::new(), range.start);
+async fn verify_objects(
+    folder: &Folder,
+    objects: &BTreeMap<String, Vec<Stored>>,
+    bookmark: &mut Bookmark,
+) -> Result<(), Error> {
+    let start = bookmark.start().to_owned();
+    let mut pieces = read_objects(folder, objects, &start);
+    for (name, files) in objects {
+        if *name > start {
+            verify_object(&mut pieces, &folder.child(name), files).await?;
+            bookmark.advance(name).await?;
         }
-        let mut sha1 = Sha1::new();
+    }
+    Ok(())
+}
+
+/// The bytes of all files in the objects after `start`, and no others. A piece can span neighboring files of an object.
+fn read_objects<'a>(
+    folder: &'a Folder,
+    objects: &'a BTreeMap<String, Vec<Stored>>,
+    start: &'a str,
+) -> ReadAhead<'a> {
+    let unchecked = objects.iter().filter(move |(name, _)| name.as_str() > start);
+    let downloads = unchecked.flat_map(move |(name, files)| {
+        let neighbors = files.chunk_by(|file, next| file.range.end == next.range.start);
+        neighbors.flat_map(piece_ranges).map(move |range| download_range(folder.clone(), name.clone(), range))
+    });
+    ReadAhead::new(folder, VERIFIED_AT_ONCE, downloads)
+}
+
+fn piece_ranges(neighbors: &[Stored]) -> impl Iterator<Item = Range<u64>> + use<> {
+    let first = neighbors.first().map_or(0, |file| file.range.start);
+    let last = end(neighbors);
+    (first..last).step_by(PIECE_BYTES as usize).map(move |at| at..last.min(at + u64::from(PIECE_BYTES)))
+}
+
+fn download_range(folder: Folder, name: String, range: Range<u64>) -> Download {
+    let bytes = range.end - range.start;
+    Download::new(bytes, async move {
+        let piece = folder.get_range(&name, range).await?;
+        if piece.len() as u64 != bytes {
+            return Err(Error::new(format!("cannot read {}: the answer is incomplete", folder.child(&name))));
+        }
+        Ok(piece)
+    })
+}
+
+async fn verify_object(pieces: &mut ReadAhead<'_>, object: &Folder, files: &[Stored]) -> Result<(), Error> {
+    // What is left of the last piece.
+    let mut piece = Bytes::new();
+    for Stored { range, sha1: wanted } in files {
+        let (mut sha1, mut at) = (Sha1::new(), range.start);
         while at < range.end {
             if piece.is_empty() {
-                piece = folder.get_range(name, at..end(files).min(at + PIECE_BYTES)).await?;
+                piece = pieces.next_piece().await?;
             }
             let part = piece.split_to(piece.len().min(usize::try_from(range.end - at).unwrap_or(usize::MAX)));
-            if part.is_empty() {
-                return Err(Error::new(format!("cannot read {}: the answer is empty", folder.child(name))));
-            }
             at += part.len() as u64;
             sha1 = blocking(move || sha1.chain_update(part)).await?;
         }
         if format!("{:x}", sha1.finalize()) != *wanted {
-            return Err(Error::Damaged(folder.child(name).to_string()));
+            return Err(Error::Damaged(object.to_string()));
         }
     }
     Ok(())
+}
+
+async fn verify_segments(wal: &Folder, timeline: u32, numbers: Range<u64>) -> Result<(), Error> {
+    let mut listed = BTreeMap::<Option<(u32, u64)>, (String, u64)>::new();
+    let mut segments = Vec::new();
+    for number in numbers {
+        let (segment, key) = (segment_name(timeline, number), Some((timeline, number)));
+        let folder = wal.child(&segment[..16]);
+        if !listed.contains_key(&key) {
+            listed = folder
+                .list()
+                .map_ok(|(name, bytes)| (segment_of(&name), (name, bytes)))
+                .try_collect()
+                .await?;
+        }
+        let (name, bytes) =
+            listed.get(&key).ok_or_else(|| Error::Missing(folder.child(&segment).to_string()))?;
+        segments.push(Segment { key: format!("{}/{name}", &segment[..16]), name: segment, bytes: *bytes });
+    }
+
+    let mut contents = read_segments(wal, &segments);
+    for Segment { name, key, .. } in &segments {
+        let content = contents.next_piece().await?;
+        let sha1 = blocking(move || segment_sha1(&content)).await?;
+        if sha1.is_none_or(|sha1| *key != format!("{}/{name}-{sha1}.zst", &name[..16])) {
+            return Err(Error::Damaged(wal.child(key).to_string()));
+        }
+    }
+    Ok(())
+}
+
+/// The compressed segments under way take no more memory than one that cannot be compressed.
+fn read_segments<'a>(wal: &'a Folder, segments: &'a [Segment]) -> ReadAhead<'a> {
+    let largest_bytes = segments.iter().map(|segment| segment.bytes).max().unwrap_or(0);
+    let fitting = usize::try_from(SEGMENT_BYTES / largest_bytes.max(1)).unwrap_or(1);
+    let downloads = segments.iter().map(move |segment| {
+        let (wal, key, bytes) = (wal.clone(), segment.key.clone(), segment.bytes);
+        Download::new(bytes, async move { wal.get_sized(&key, bytes).await })
+    });
+    ReadAhead::new(wal, fitting.min(VERIFIED_AT_ONCE), downloads)
 }
 
 /// None if it cannot be decompressed.
@@ -190,16 +262,27 @@ mod tests {
     async fn each_changed_byte_of_a_bundled_file_is_found() {
         let (folder, content) = (Folder::in_memory(), (0..50).collect::<Vec<u8>>());
         let ranges = [0..3, 3..7, 7..30, 33..34, 34..50];
-        let files = ranges.clone().map(|it| Stored {
-            range: it.start as u64..it.end as u64,
-            sha1: format!("{:x}", Sha1::digest(&content[it])),
-        });
-        for at in 0..content.len() {
-            let mut changed = content.clone();
-            changed[at] ^= 1;
-            folder.put("bundle", changed).await.unwrap();
-            let found = proven(verify_object(&folder, "bundle", &files).await).unwrap();
-            assert_eq!(found.is_err(), ranges.iter().any(|it| it.contains(&at)), "{at}");
+        let file = |range: &Range<usize>| Stored {
+            range: range.start as u64..range.end as u64,
+            sha1: format!("{:x}", Sha1::digest(&content[range.clone()])),
+        };
+        let names = ["first", "second", "third"];
+        let objects: BTreeMap<String, Vec<Stored>> =
+            names.iter().map(|name| ((*name).to_owned(), ranges.iter().map(file).collect())).collect();
+        for name in names {
+            folder.put(name, content.clone()).await.unwrap();
+        }
+
+        for name in names {
+            for at in 0..content.len() {
+                let mut changed = content.clone();
+                changed[at] ^= 1;
+                folder.put(name, changed).await.unwrap();
+                let found = verify_objects(&folder, &objects, &mut Bookmark::default()).await.err();
+                let is_in_file = ranges.iter().any(|range| range.contains(&at));
+                assert_eq!(found, is_in_file.then(|| Error::Damaged(folder.child(name).to_string())), "{at}");
+            }
+            folder.put(name, content.clone()).await.unwrap();
         }
     }
 
