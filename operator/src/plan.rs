@@ -46,6 +46,8 @@ pub struct Plan<Call> {
     pub reason: Reason,
     /// The same for people.
     pub message: String,
+    /// `message` advises to delete a volume or the resource, so it is shown with a warning.
+    pub(crate) advises_deletion: bool,
     /// The plan is settled, but the restart for a new operator has to wait. `message` says for what.
     pub(crate) is_update_waiting: bool,
     /// None: the resync interval.
@@ -65,6 +67,7 @@ impl<Call> Plan<Call> {
             taken: Vec::new(),
             reason,
             message: message.into(),
+            advises_deletion: false,
             is_update_waiting: false,
             recheck_after: None,
         }
@@ -98,6 +101,18 @@ impl<Call> Plan<Call> {
         Self { calls, ..self }
     }
 
+    /// Marks the message as advice to delete a volume or the resource.
+    #[must_use]
+    pub(crate) fn advising_deletion(self) -> Self {
+        Self { advises_deletion: true, ..self }
+    }
+
+    /// Replaces the message, and with it any advice to delete something.
+    pub(crate) fn set_message(&mut self, message: impl Into<String>) {
+        self.message = message.into();
+        self.advises_deletion = false;
+    }
+
     /// The same plan for a kind that has further commands.
     pub fn map_calls<Other>(self, wrap: impl Fn(Call) -> Other) -> Plan<Other> {
         let Self {
@@ -109,6 +124,7 @@ impl<Call> Plan<Call> {
             taken,
             reason,
             message,
+            advises_deletion,
             is_update_waiting,
             recheck_after,
         } = self;
@@ -122,6 +138,7 @@ impl<Call> Plan<Call> {
             taken,
             reason,
             message,
+            advises_deletion,
             is_update_waiting,
             recheck_after,
         }
@@ -172,7 +189,7 @@ impl<Call> Plan<Call> {
     pub fn mark_rolling_out(&mut self) {
         if self.reason == Reason::Settled {
             self.reason = Reason::RollingOut;
-            "The change is being applied.".clone_into(&mut self.message);
+            self.set_message("The change is being applied.");
         }
     }
 

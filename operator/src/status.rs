@@ -2,6 +2,7 @@
 
 pub(crate) mod problem;
 pub(crate) mod stalled;
+pub(crate) mod warning;
 
 use quartet_crds::conditions::{Observation, Reason, Status, Type};
 
@@ -11,12 +12,14 @@ use crate::{
     plan::ObjectKind,
     reconcile::{Fault, Kind, Outcome, Verdict},
 };
+use warning::with_warning;
 
 /// The part of the conditions that is the same for every kind. Each kind adds the state of its members.
 pub struct CommonConditions<'a> {
     pub reason: Reason,
     faults: &'a [Fault],
     message: &'a str,
+    advises_deletion: bool,
     is_update_waiting: bool,
     outcome: &'a Outcome,
     /// The kind's label on its children.
@@ -30,6 +33,7 @@ impl<'a> CommonConditions<'a> {
             reason: plan.reason,
             faults: verdict.faults,
             message: &plan.message,
+            advises_deletion: plan.advises_deletion,
             is_update_waiting: plan.is_update_waiting,
             outcome: verdict.outcome,
             label: K::LABEL,
@@ -37,7 +41,7 @@ impl<'a> CommonConditions<'a> {
     }
 
     pub fn message(&self) -> String {
-        with_warning(self.message)
+        with_warning(self.message, self.advises_deletion)
     }
 
     pub fn accepted(&self) -> Observation {
@@ -61,7 +65,7 @@ impl<'a> CommonConditions<'a> {
         if blocked {
             return Observation::new(Type::Degraded, true, self.reason, self.message());
         }
-        let members = || members().map(|it| Observation { message: with_warning(&it.message), ..it });
+        let members = || members().map(|it| Observation { message: with_warning(&it.message, false), ..it });
         failed(self.outcome).or_else(members).unwrap_or_else(|| {
             Observation::new(Type::Degraded, false, Reason::Healthy, "No problems detected.")
         })
@@ -91,22 +95,6 @@ impl<'a> CommonConditions<'a> {
         let message = if self.is_update_waiting { self.message() } else { settled };
         Observation::new(Type::Ready, true, Reason::AllMembersReady, message)
     }
-}
-
-pub(crate) const KEEP_DATA: &str = "Before you delete a claim or the resource, keep the data: set \
-    persistentVolumeReclaimPolicy of the PersistentVolumes to Retain.";
-
-/// A volume that a plan or a member advises to delete may have the last copy of some data.
-pub(crate) fn with_warning(message: &str) -> String {
-    let text = message.to_lowercase();
-    let deletes_volumes = text.split(". ").any(|sentence| {
-        let objects = sentence.split_once("delete ").map_or("", |(_, rest)| rest);
-        ["claim", "volume", "resource", "the others"].iter().any(|object| objects.contains(object))
-    });
-    if !deletes_volumes {
-        return message.to_owned();
-    }
-    format!("{} {KEEP_DATA}", message.trim_end())
 }
 
 /// The operator is changing something, or waiting for a change to complete.
@@ -205,19 +193,4 @@ pub fn oldest(versions: impl Iterator<Item = String>) -> Option<String> {
         version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
     };
     versions.min_by(|left, right| (numbers(left), left).cmp(&(numbers(right), right)))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn advice_to_delete_a_volume_says_how_to_keep_its_data() {
-        for (message, warns) in [
-            ("Delete their PersistentVolumeClaims and pods.", true),
-            ("Bring them back, or delete the resource and create it again.", true),
-            ("Mount the right volume and delete the pod. The volume stays.", false),
-            ("Waiting for the volumes to be deleted.", false),
-        ] {
-            assert_eq!(super::with_warning(message).ends_with("to Retain."), warns, "{message}");
-        }
-    }
 }

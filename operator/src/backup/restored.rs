@@ -83,9 +83,10 @@ pub(crate) fn examine<Call>(
     plan.record = found.map(|(_, status)| Record { status: json!({"restore": status}), operation: None });
     let is_late = plan.record.is_none() && age > START_TIME && !view.spec.hibernated;
     plan.reason = if is_late { Reason::RestoreFailed } else { Reason::StartingMembers };
-    "Volumes exist, and members start only if spec.restore has filled them. To use their data in any case, remove \
-     spec.restore. To restore, use another name."
-        .clone_into(&mut plan.message);
+    plan.set_message(
+        "Volumes exist, and members start only if spec.restore has filled them. To use their data in any case, remove \
+         spec.restore. To restore, use another name.",
+    );
     plan.recheck_after = Some(WAITING);
 }
 

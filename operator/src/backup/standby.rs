@@ -225,7 +225,7 @@ fn wait_for_members<Call>(plan: &mut Plan<Call>, report: &StandbyReport) {
     if plan.reason == Reason::Settled && (report.until.is_none() || report.waiting.is_some()) {
         let why = report.waiting.as_deref().unwrap_or("the shards have not reported a common point");
         plan.reason = Reason::StartingMembers;
-        plan.message = format!("The standby is starting: {why}.");
+        plan.set_message(format!("The standby is starting: {why}."));
         plan.recheck_after = Some(WAITING);
     }
 }

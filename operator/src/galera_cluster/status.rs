@@ -28,7 +28,7 @@ use crate::{
     plan::list,
     reconcile::Verdict,
     spec::faults::fault,
-    status::{self as common, CommonConditions},
+    status::{self as common, CommonConditions, warning::with_warning},
 };
 
 /// A volume is nearly full if less than the larger of these two is free.
@@ -298,7 +298,7 @@ impl Conditions<'_> {
                  If the data is not needed, delete the claims and pods: the members then receive a copy.",
                 view.names(&foreign)
             );
-            return is(Reason::ForeignMember, message);
+            return is(Reason::ForeignMember, with_warning(&message, true));
         }
         if let Some(message) = self.held_up() {
             return is(Reason::ReplicationHeldUp, message);

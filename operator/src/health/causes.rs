@@ -12,7 +12,7 @@ use super::{PodHealth, Standing, condition, items_mut};
 use crate::{
     members::pods,
     plan::list,
-    status::{KEEP_DATA, with_warning},
+    status::warning::{KEEP_DATA, quotes_member_advice},
 };
 
 const CAUSES_SHOWN: usize = 3;
@@ -90,7 +90,7 @@ pub(super) fn point_to_backups(status: &mut Value) {
 /// The message stays whole, because it may have the advice.
 pub(super) fn appended<'a>(message: &str, pods: impl IntoIterator<Item = &'a PodHealth<'a>>) -> String {
     let causes = sentences(pods, message);
-    let needs_warning = !message.contains(KEEP_DATA) && with_warning(&causes) != causes;
+    let needs_warning = !message.contains(KEEP_DATA) && quotes_member_advice(&causes);
     let warning = if needs_warning { format!(" {KEEP_DATA}") } else { String::new() };
     let gap = if message.ends_with('.') { " " } else { " - " };
 

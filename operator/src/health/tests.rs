@@ -5,13 +5,14 @@ use quartet_crds::conditions::MESSAGE_LENGTH;
 use serde_json::json;
 
 use super::{Answer, PodHealth, Standing, causes};
-use crate::{galera_cluster, reconcile::Kind, status::KEEP_DATA, storage_cluster};
+use crate::{galera_cluster, reconcile::Kind, status::warning::KEEP_DATA, storage_cluster};
 
 #[test]
 fn causes_never_displace_the_advice_or_its_warning() {
     let pod = Pod::default();
-    let messages: Vec<String> =
-        (0..40).map(|number| format!("delete the claim {}", "ü".repeat(number % 5))).collect();
+    let messages: Vec<String> = (0..40)
+        .map(|number| format!("delete this member's volume claim {}", "ü".repeat(number % 5)))
+        .collect();
     let mut pods = Vec::new();
     for (number, message) in messages.iter().enumerate() {
         let answer = Answer { standing: Standing::Waiting, message: Some(message), is_draining: false };

@@ -58,6 +58,7 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
                 list(&clusters)
             ),
         )
+        .advising_deletion()
         .after(IDLE),
     })
 }
@@ -67,7 +68,7 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
     let silent: Vec<u16> = (0..wanted).filter(|k| !view.seen.is_empty(*k)).collect();
     if !silent.is_empty() {
         let message = format!("Waiting for {} to start.", view.names(&silent));
-        return Plan::wait(Reason::StartingMembers, blocked(view).unwrap_or(message));
+        return blocked(view).unwrap_or_else(|| Plan::wait(Reason::StartingMembers, message));
     }
     let older = volumes::with_unknown_data(
         &view.seen.members,
@@ -88,14 +89,15 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
     record(view, &founders)
 }
 
-fn blocked(view: &ClusterView<'_>) -> Option<String> {
+fn blocked(view: &ClusterView<'_>) -> Option<Plan> {
     let report = view.seen.reports.values().find(|report| report.state == MemberState::Blocked)?;
-    Some(format!(
+    let message = format!(
         "The volume of {} is damaged ({}). If you do not need its data, delete its \
          PersistentVolumeClaim and pod.",
         view.name(report.ordinal),
         report.message.as_deref().unwrap_or("no details")
-    ))
+    );
+    Some(Plan::wait(Reason::StartingMembers, message).advising_deletion())
 }
 
 fn record(view: &ClusterView<'_>, founders: &[Peer]) -> Plan {
@@ -128,6 +130,7 @@ fn continue_founding(view: &ClusterView<'_>, id: Uuid, operation: &Operation) ->
             Reason::Founding,
             "The status contains no cluster ID for this operation. Delete the resource and create it again.",
         )
+        .advising_deletion()
         .after(IDLE);
     };
     let founders: Vec<Peer> = operation
@@ -226,6 +229,7 @@ fn adopt(view: &ClusterView<'_>, cluster: Uuid) -> Plan {
                  start without it, create the resource under another name."
             ),
         )
+        .advising_deletion()
         .after(IDLE);
     }
     Plan::wait(Reason::StartingMembers, format!("The volumes contain cluster {cluster}."))

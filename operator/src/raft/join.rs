@@ -78,16 +78,16 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
         }
         let foreign =
             |ordinal: &u16| view.seen.report(*ordinal).is_some_and(|report| view.is_foreign(report));
-        let message = if silent.iter().any(foreign) {
+        if silent.iter().any(foreign) {
             let foreign: Vec<u16> = silent.iter().copied().filter(foreign).collect();
-            format!(
+            let message = format!(
                 "The volumes of {} belong to another cluster. Delete their PersistentVolumeClaims and pods \
                  to add them without this data.",
                 view.names(&foreign)
-            )
-        } else {
-            format!("Waiting for {} to start.", view.names(&silent))
-        };
+            );
+            return Some(Plan::wait(Reason::Growing, message).advising_deletion());
+        }
+        let message = format!("Waiting for {} to start.", view.names(&silent));
         return Some(Plan::wait(Reason::Growing, message));
     }
     let peers: Vec<Peer> = new.iter().filter_map(|ordinal| view.peer(*ordinal)).collect();

@@ -11,7 +11,7 @@ use quartet_crds::{
 use super::{ClusterView, recover};
 use crate::{
     reconcile::{Kind, Verdict},
-    status::{self as common, CommonConditions, oldest},
+    status::{self as common, CommonConditions, oldest, warning::with_warning},
 };
 
 /// All conditions of a kind. `view`: None if no spec was ever accepted.
@@ -237,7 +237,7 @@ impl Conditions<'_> {
                  PersistentVolumeClaims and pods: the members then receive a copy of the data.",
                 view.names(&foreign)
             );
-            return is(Reason::ForeignMember, message);
+            return is(Reason::ForeignMember, with_warning(&message, true));
         }
         let empty = those(&|report| report.state == MemberState::Empty && !self.is_new(report.ordinal));
         if !empty.is_empty() {

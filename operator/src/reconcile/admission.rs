@@ -59,7 +59,10 @@ pub(super) async fn guard_restart<Call>(ctx: &Context, plan: &mut Plan<Call>, al
     plan.delete.retain(|it| it.kind != ObjectKind::Pod);
     plan.calls.clear();
     (plan.record, plan.reason, plan.recheck_after) = (None, Reason::RolloutWaiting, Some(IDLE));
-    plan.message = format!("No pod is restarted, because it could not be created again: {}", failure.chain());
+    plan.set_message(format!(
+        "No pod is restarted, because it could not be created again: {}",
+        failure.chain()
+    ));
 }
 
 /// Fails unless these pods can be replaced by pods of these StatefulSets. A check that the operator may not make is

@@ -33,7 +33,7 @@ use crate::{
     names,
     plan::{Grounds, ObjectKind, Plan},
     progress,
-    status::{name_taken, problem, stalled, with_warning},
+    status::{name_taken, problem, stalled, warning::with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
@@ -340,9 +340,8 @@ async fn publish_events<K: Kind>(ctx: &Context, situation: &Situation<K>, outcom
     if plan.has_steps() {
         let reason = plan.reason.as_str();
         tracing::info!(reason, message = plan.message, "acting");
-        ctx.events
-            .publish(&about, EventType::Normal, "Reconcile", reason, &with_warning(&plan.message))
-            .await;
+        let note = with_warning(&plan.message, plan.advises_deletion);
+        ctx.events.publish(&about, EventType::Normal, "Reconcile", reason, &note).await;
     } else if plan.reason == Reason::WaitingForBackup {
         ctx.events.publish(&about, EventType::Normal, "Reconcile", plan.reason.as_str(), &plan.message).await;
     }

@@ -51,10 +51,10 @@ pub(super) async fn check<Call>(ctx: &Context, plan: &mut Plan<Call>, spec: &Val
             let ignored = list(too_new.map(|(path, _)| format!("spec.{path}")).chain(unknown));
             if let Some(pod) = members.pods.get(&ordinal).filter(|_| !ignored.is_empty()) {
                 plan.reason = Reason::ImageTooOld;
-                plan.message = format!(
+                plan.set_message(format!(
                     "{} runs an older version of Quartet, which ignores {ignored}. Update its image.",
                     pod.name_any()
-                );
+                ));
                 return;
             }
         }

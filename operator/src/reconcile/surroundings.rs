@@ -89,6 +89,6 @@ fn has_ipv6_first(pod: &Pod) -> bool {
 /// A watch reports when the pod changes.
 fn wait<Call>(plan: &mut Plan<Call>, reason: Reason, message: String) {
     plan.reason = reason;
-    plan.message = message;
+    plan.set_message(message);
     plan.recheck_after = Some(IDLE);
 }

@@ -190,9 +190,9 @@ pub(super) async fn postpone<Call>(
     }
     if plan.reason == Reason::Settled {
         plan.is_update_waiting = true;
-        plan.message = format!(
+        plan.set_message(format!(
             "The restart for the new operator is waiting for {why}. To restart now, set the annotation {RESTART}."
-        );
+        ));
     }
     Ok(true)
 }

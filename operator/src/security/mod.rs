@@ -158,7 +158,8 @@ fn report<Call>(plan: &mut Plan<Call>, seen: &Seen, step: Option<String>) {
         behind.map(|behind| format!("Waiting for {} to apply new certificates or tokens.", list(behind)));
     if let Some(message) = waiting.or(step) {
         if plan.reason == Reason::Settled {
-            (plan.reason, plan.message) = (Reason::Securing, message);
+            plan.reason = Reason::Securing;
+            plan.set_message(message);
         }
         if plan.reason == Reason::Securing || plan.reason == Reason::Hibernated {
             plan.recheck_after = Some(WAITING);

@@ -35,7 +35,7 @@ pub(super) fn wait_for_replica(plan: &mut Plan, shard: &Shard, now: Timestamp) -
     planned.annotations_mut().insert(WAITS_SINCE.to_owned(), since.to_string());
     if plan.reason == Reason::Hibernating {
         let next = names::member(&live.name_any(), staying);
-        plan.message = format!("Stopping the pods one at a time. {next} waits until a replica streams.");
+        plan.set_message(format!("Stopping the pods one at a time. {next} waits until a replica streams."));
     }
     Some(())
 }

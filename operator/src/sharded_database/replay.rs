@@ -44,7 +44,7 @@ pub(super) fn wait(
     let hold = |plan: &mut Plan, awaited: String| {
         plan.delete.retain(|deletion| !deletes(deletion));
         plan.calls.retain(|call| !drains(call));
-        plan.message = format!("Waiting for {awaited} before a switchover. {pod} serves meanwhile.");
+        plan.set_message(format!("Waiting for {awaited} before a switchover. {pod} serves meanwhile."));
         Some(())
     };
     if lacks_copies {

@@ -32,7 +32,21 @@ type Place = (u32, u16);
 #[derive(Clone, Debug, PartialEq)]
 pub struct Survey {
     pub(super) shards: BTreeMap<Place, Shard>,
-    pub(super) obstacle: (Reason, String),
+    pub(super) obstacle: Obstacle,
+}
+
+/// Why it is not known which shards serve.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Obstacle {
+    reason: Reason,
+    message: String,
+    advises_deletion: bool,
+}
+
+impl Obstacle {
+    fn new(reason: Reason, message: String) -> Self {
+        Self { reason, message, advises_deletion: false }
+    }
 }
 
 /// Whether the status does not say which shards exist. Version 0.1 wrote only `status.shards`.
@@ -54,11 +68,7 @@ pub(super) fn places(parent: &Parent, claims: &[PersistentVolumeClaim]) -> BTree
 }
 
 /// Fails unless every serving shard has a claim, and every claim is in the record.
-pub(super) fn check(
-    parent: &Parent,
-    record: &MovesStatus,
-    found: &BTreeSet<Place>,
-) -> Result<(), (Reason, String)> {
+pub(super) fn check(parent: &Parent, record: &MovesStatus, found: &BTreeSet<Place>) -> Result<(), Obstacle> {
     let serving: BTreeSet<Place> =
         record.serving.iter().flat_map(|it| all(it.generation, it.shards)).collect();
     let next = record.r#move.iter().flat_map(|it| all(it.to.generation, it.to.shards));
@@ -72,7 +82,7 @@ pub(super) fn check(
             named(parent, serving.difference(found)),
             parent.query(None)
         );
-        return Err((Reason::DataLost, message));
+        return Err(Obstacle::new(Reason::DataLost, message));
     }
     if !found.is_subset(&known) {
         let message = format!(
@@ -81,7 +91,7 @@ pub(super) fn check(
             named(parent, found.difference(&known)),
             serving.len()
         );
-        return Err((Reason::ForeignMember, message));
+        return Err(Obstacle { reason: Reason::ForeignMember, message, advises_deletion: true });
     }
     Ok(())
 }
@@ -99,7 +109,7 @@ pub(super) fn conclude(
     obj: &ShardedDatabase,
     annotated: MovesStatus,
     answers: &BTreeMap<Place, (Shard, BTreeMap<u16, Contents>)>,
-) -> Result<MovesStatus, (Reason, String)> {
+) -> Result<MovesStatus, Obstacle> {
     let (parent, spec) = (&Parent::of(obj, LABEL), &obj.spec);
     let (mut records, mut versions) = (vec![annotated], BTreeMap::new());
     for (place, (shard, contents)) in answers {
@@ -108,12 +118,12 @@ pub(super) fn conclude(
             versions.insert(*place, version);
         } else if is_any_silent || contents.is_empty() {
             let set = named(parent, [place]);
-            return Err((Reason::StartingMembers, format!("Examining the volumes of {set}.")));
+            return Err(Obstacle::new(Reason::StartingMembers, format!("Examining the volumes of {set}.")));
         }
         for record in contents.values().filter_map(|it| it.record.clone()) {
             records.push(serde_json::from_value(record).map_err(|error| {
                 let set = named(parent, [place]);
-                (
+                Obstacle::new(
                     Reason::MemberBlocked,
                     format!("manager/shards.json on a volume of {set} is invalid: {error}"),
                 )
@@ -145,7 +155,7 @@ pub(super) fn conclude(
                  Delete the claims of the shards that did not serve last, and then their StatefulSets.",
                 named(parent, versions.keys())
             );
-            return Err((Reason::ForeignMember, message));
+            return Err(Obstacle { reason: Reason::ForeignMember, message, advises_deletion: true });
         }
     }
     check(parent, &record, &found).map(|()| record)
@@ -184,11 +194,12 @@ pub(super) fn too_few_replicas(obj: &ShardedDatabase, seen: &Observed) -> Option
 
 /// Starts the pods that examine the volumes. The claims are not changed, so they outlive this resource.
 pub(super) fn plan(survey: &Survey, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
-    let ((reason, message), hibernated) = (survey.obstacle.clone(), valid.spec.common.hibernated);
+    let Obstacle { reason, message, advises_deletion } = survey.obstacle.clone();
+    let hibernated = valid.spec.common.hibernated;
     let fullest = survey.shards.values().max_by_key(|shard| shard.members.pods.len());
     let step = fullest.filter(|_| hibernated).map(|shard| hibernate::step(&shard.members));
     let mut plan = step.or_else(|| survey.shards.values().find_map(replace_examiner)).unwrap_or_else(|| {
-        let waiting = Plan::wait(reason, message);
+        let waiting = Plan { advises_deletion, ..Plan::wait(reason, message) };
         if reason == Reason::StartingMembers { waiting } else { waiting.after(IDLE) }
     });
     let mut files = settings::config_map(valid, None);

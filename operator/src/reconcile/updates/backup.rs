@@ -42,8 +42,9 @@ pub(in crate::reconcile) async fn hold<K: Kind>(
     plan.record = None;
     plan.reason = Reason::WaitingForBackup;
     plan.recheck_after = Some(WAITING);
-    plan.message =
-        format!("The rolling update is waiting for {cause}. To restart now, set the annotation {RESTART}.");
+    plan.set_message(format!(
+        "The rolling update is waiting for {cause}. To restart now, set the annotation {RESTART}."
+    ));
 }
 
 fn is_updating(reason: Reason, all: &[&Members]) -> bool {

@@ -72,8 +72,7 @@ pub(super) fn remove_replicas(valid: &Valid, seen: &Observed, plan: &mut Plan) {
                     .filter(|_| is_stopped),
             );
             (plan.reason, plan.recheck_after) = (Reason::Shrinking, Some(WAITING));
-            "Deleting the pods of the removed replicas, and then their volumes."
-                .clone_into(&mut plan.message);
+            plan.set_message("Deleting the pods of the removed replicas, and then their volumes.");
         }
     }
 }

@@ -86,9 +86,9 @@ pub(crate) enum Decision {
     /// There is a Primary component: no member may bootstrap.
     Primary,
     /// No member may bootstrap yet. No manual action is needed.
-    Wait { reason: Reason, message: String },
+    Wait { reason: Reason, message: String, advises_deletion: bool },
     /// No member may bootstrap until a user acts.
-    Blocked { reason: Reason, message: String },
+    Blocked { reason: Reason, message: String, advises_deletion: bool },
     /// The volumes hold this history: record it as the cluster's.
     Adopt(Uuid),
     /// This member may bootstrap from exactly this position. Without a position it creates the cluster.
@@ -96,6 +96,16 @@ pub(crate) enum Decision {
     /// This member starts a new history from exactly this position, and all others receive a copy. Reasons are a manual
     /// recovery or torn data. The servers of `running` have no Primary component and must stop first.
     NewHistory { ordinal: u16, position: Position, running: Vec<u16> },
+}
+
+impl Decision {
+    pub(super) fn wait(reason: Reason, message: String) -> Self {
+        Self::Wait { reason, message, advises_deletion: false }
+    }
+
+    pub(super) fn blocked(reason: Reason, message: String) -> Self {
+        Self::Blocked { reason, message, advises_deletion: false }
+    }
 }
 
 pub(crate) fn decide(evidence: &Evidence<'_>) -> Decision {
@@ -157,13 +167,13 @@ fn create(evidence: &Evidence<'_>) -> Decision {
             "Waiting for {}: the cluster is created when all members have reported that their volumes are empty.",
             evidence.names(&missing)
         );
-        return Decision::Wait { reason: Reason::StartingMembers, message };
+        return Decision::wait(Reason::StartingMembers, message);
     }
     let busy = evidence.reporting(is_busy);
     if !busy.is_empty() {
         let message =
             format!("Checking the volumes of {}{}.", evidence.names(&busy), evidence.messages(&busy));
-        return Decision::Wait { reason: Reason::StartingMembers, message };
+        return Decision::wait(Reason::StartingMembers, message);
     }
     // The rest of an interrupted transfer is not needed if another member has the complete data.
     let has_data = evidence.reports().any(|(_, report)| can_bootstrap(report) && report.position.is_some());
@@ -177,7 +187,7 @@ fn create(evidence: &Evidence<'_>) -> Decision {
             evidence.messages(&stuck),
             evidence.inconsistent_data()
         );
-        return Decision::Blocked { reason: Reason::MemberBlocked, message };
+        return Decision::Blocked { reason: Reason::MemberBlocked, message, advises_deletion: true };
     }
     let mut histories: Vec<Uuid> =
         evidence.reports().filter_map(|(_, report)| Some(report.position?.cluster)).collect();
@@ -194,6 +204,7 @@ fn create(evidence: &Evidence<'_>) -> Decision {
                 histories.len(),
                 list(evidence.positions(|_| true))
             ),
+            advises_deletion: true,
         },
     }
 }
@@ -235,7 +246,7 @@ fn recover(evidence: &Evidence<'_>, cluster: Uuid) -> Decision {
             evidence.names(&busy),
             evidence.messages(&busy)
         );
-        return Decision::Wait { reason: Reason::Recovering, message };
+        return Decision::wait(Reason::Recovering, message);
     }
     let running = evidence.reporting(|report| report.state == MemberState::NonPrimary);
     if are_partitioned(evidence, &running) {
@@ -256,7 +267,7 @@ fn recover(evidence: &Evidence<'_>, cluster: Uuid) -> Decision {
             evidence.messages(&failed),
             manual_recovery_hint(evidence, best)
         );
-        return Decision::Blocked { reason: Reason::MemberBlocked, message };
+        return Decision::blocked(Reason::MemberBlocked, message);
     }
     let Some((ordinal, position)) = best else { return no_data(evidence, cluster) };
     if !running.is_empty() && !running.contains(&ordinal) {

@@ -20,7 +20,7 @@ pub(super) fn wait_for_network(
         evidence.names(running),
         manual_recovery_hint(evidence, best)
     );
-    Decision::Wait { reason: Reason::Recovering, message }
+    Decision::wait(Reason::Recovering, message)
 }
 
 /// Galera forms a Primary component without the operator once it knows that the others are gone. So a stopped member is
@@ -33,7 +33,7 @@ pub(super) fn wait_for_stop(evidence: &Evidence<'_>, running: &[u16], best: (u16
         evidence.member(ordinal),
         evidence.names(running),
     );
-    Decision::Wait { reason: Reason::Recovering, message }
+    Decision::wait(Reason::Recovering, message)
 }
 
 pub(super) fn wait_for(
@@ -48,7 +48,7 @@ pub(super) fn wait_for(
         evidence.names(unreachable),
         manual_recovery_hint(evidence, best)
     );
-    Decision::Wait { reason: Reason::WaitingForMembers, message }
+    Decision::Wait { reason: Reason::WaitingForMembers, message, advises_deletion: true }
 }
 
 pub(super) fn data_missing(
@@ -72,7 +72,7 @@ pub(super) fn data_missing(
         highest - position.seqno,
         manual_recovery_hint(evidence, Some(best))
     );
-    Decision::Blocked { reason: Reason::DataLost, message }
+    Decision::blocked(Reason::DataLost, message)
 }
 
 /// These members may have acknowledged transactions that no other member has. Galera marks a volume as a whole, so it
@@ -88,7 +88,7 @@ pub(super) fn newest_inconsistent(
         evidence.names(inconsistent),
         manual_recovery_hint(evidence, Some(best))
     );
-    Decision::Blocked { reason: Reason::DataLost, message }
+    Decision::blocked(Reason::DataLost, message)
 }
 
 /// A member that acknowledges a write has it on its disk before the others do. So the last writes may have been only
@@ -104,7 +104,7 @@ pub(super) fn volume_emptied(evidence: &Evidence<'_>, emptied: &[u16], best: (u1
         evidence.member(ordinal),
         list(claims),
     );
-    Decision::Blocked { reason: Reason::DataLost, message }
+    Decision::Blocked { reason: Reason::DataLost, message, advises_deletion: true }
 }
 
 pub(super) fn no_data(evidence: &Evidence<'_>, cluster: Uuid) -> Decision {
@@ -129,7 +129,7 @@ pub(super) fn no_data(evidence: &Evidence<'_>, cluster: Uuid) -> Decision {
         evidence.messages(&all),
         evidence.inconsistent_data()
     );
-    Decision::Blocked { reason, message }
+    Decision::blocked(reason, message)
 }
 
 /// How to use `bootstrapFrom`, and why its current value has no effect.

@@ -75,8 +75,12 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
 
 fn wait(decision: Decision) -> Plan {
     match decision {
-        Decision::Wait { reason, message } => Plan::wait(reason, message).after(RECHECK),
-        Decision::Blocked { reason, message } => Plan::wait(reason, message).after(RECHECK_BLOCKED),
+        Decision::Wait { reason, message, advises_deletion } => {
+            Plan { advises_deletion, ..Plan::wait(reason, message).after(RECHECK) }
+        }
+        Decision::Blocked { reason, message, advises_deletion } => {
+            Plan { advises_deletion, ..Plan::wait(reason, message).after(RECHECK_BLOCKED) }
+        }
         Decision::Primary | Decision::Adopt(_) | Decision::Grant { .. } | Decision::NewHistory { .. } => {
             Plan::wait(Reason::Recovering, "Restoring the Primary component.").after(RECHECK)
         }
@@ -198,7 +202,7 @@ fn unreachable(permission: Permission, decision: &Decision, name: &str) -> Optio
                  bootstrapped. If its node is lost, delete its claim and then its pod (with --force): it starts again \
                  on another node with an empty volume."
             );
-            Some(Plan::wait(Reason::WaitingForMembers, message).after(RECHECK_BLOCKED))
+            Some(Plan::wait(Reason::WaitingForMembers, message).advising_deletion().after(RECHECK_BLOCKED))
         }
         Decision::Wait { .. } | Decision::Blocked { .. } => Some(wait(decision.clone())),
     }

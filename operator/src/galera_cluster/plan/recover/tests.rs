@@ -9,6 +9,7 @@ use quartet_crds::conditions::Reason;
 use uuid::Uuid;
 
 use super::decision::{Decision, Evidence, MemberEvidence, Reported, decide};
+use crate::status::warning::with_warning;
 
 const OURS: Uuid = Uuid::from_u128(0xA);
 const FOREIGN: Uuid = Uuid::from_u128(0xF);
@@ -163,7 +164,10 @@ fn an_existing_primary_component_takes_precedence() {
 fn every_message_names_a_member_and_what_to_do() {
     for members in combinations() {
         let (reason, message) = match decide(&evidence(&members, Some(OURS), Some(HIGHEST))) {
-            Decision::Wait { reason, message } | Decision::Blocked { reason, message } => (reason, message),
+            Decision::Wait { reason, message, advises_deletion }
+            | Decision::Blocked { reason, message, advises_deletion } => {
+                (reason, with_warning(&message, advises_deletion))
+            }
             Decision::Primary | Decision::Adopt(_) | Decision::Grant { .. } | Decision::NewHistory { .. } => {
                 continue;
             }
@@ -183,7 +187,7 @@ fn members_that_do_not_respond_are_waited_for_and_named() {
     for members in combinations().filter(|members| members.iter().any(unreachable)) {
         match decide(&evidence(&members, Some(OURS), Some(HIGHEST))) {
             Decision::Primary => {}
-            Decision::Wait { reason: Reason::WaitingForMembers, message } => {
+            Decision::Wait { reason: Reason::WaitingForMembers, message, .. } => {
                 for (ordinal, _) in members.iter().enumerate().filter(|(_, member)| unreachable(member)) {
                     assert!(message.contains(&format!("shop-{ordinal}")), "{members:?}: {message}");
                 }
@@ -261,7 +265,7 @@ fn servers_separated_by_the_network_are_waited_for() {
     let empty = reported(MemberState::Empty, None);
     let chosen = |members: &[MemberEvidence]| decide(&evidence(members, Some(OURS), None));
     let cut = chosen(&[alone(at), alone(at), alone(at)]);
-    let Decision::Wait { reason: Reason::Recovering, message } = cut else { panic!("{cut:?}") };
+    let Decision::Wait { reason: Reason::Recovering, message, .. } = cut else { panic!("{cut:?}") };
     assert!(message.contains("shop-0, shop-1 and shop-2") && message.contains("network"), "{message}");
     // It is alone because the others are gone.
     assert_eq!(chosen(&[alone(at), empty.clone(), empty]), Decision::Grant { ordinal: 0, position: at });
@@ -274,7 +278,7 @@ fn a_running_server_that_lacks_the_newest_data_must_stop_first() {
     let waiting = |seqno| reported(MemberState::Waiting, Some(at(OURS, seqno)));
     let chosen = |members: &[MemberEvidence]| decide(&evidence(members, Some(OURS), None));
     let both = chosen(&[alone(Some(at(OURS, 99))), waiting(100), waiting(98)]);
-    let Decision::Wait { reason: Reason::Recovering, message } = both else { panic!("{both:?}") };
+    let Decision::Wait { reason: Reason::Recovering, message, .. } = both else { panic!("{both:?}") };
     assert!(message.contains("is on shop-1") && message.contains("servers of shop-0 to stop"), "{message}");
     let ended = chosen(&[waiting(99), waiting(100), waiting(98)]);
     assert_eq!(ended, Decision::Grant { ordinal: 1, position: Some(at(OURS, 100)) });
@@ -301,7 +305,7 @@ fn existing_volumes_are_adopted_if_they_have_the_same_history() {
     let first = |members: &[MemberEvidence]| decide(&evidence(members, None, None));
     assert_eq!(first(&[waiting(OURS, 5), empty.clone(), waiting(OURS, 7)]), Decision::Adopt(OURS));
     let two = first(&[waiting(OURS, 5), empty.clone(), waiting(FOREIGN, 7)]);
-    let Decision::Blocked { reason: Reason::ForeignMember, message } = two else { panic!("{two:?}") };
+    let Decision::Blocked { reason: Reason::ForeignMember, message, .. } = two else { panic!("{two:?}") };
     assert!(message.contains("shop-0 at 00000000-0000-0000-0000-00000000000a:5"), "{message}");
     let unreachable = MemberEvidence::Unreachable;
     assert!(matches!(first(&[waiting(OURS, 5), empty, unreachable]), Decision::Wait { .. }));
@@ -327,7 +331,7 @@ fn the_message_about_missing_data_has_numbers_and_a_way_out() {
         reported(MemberState::Waiting, Some(at(OURS, 95))),
     ];
     let refused = decide(&evidence(&members, Some(OURS), Some(100)));
-    let Decision::Blocked { reason: Reason::DataLost, message } = refused else { panic!("{refused:?}") };
+    let Decision::Blocked { reason: Reason::DataLost, message, .. } = refused else { panic!("{refused:?}") };
     for part in [
         "transaction 100",
         "is 95, on shop-2 (5 missing)",
@@ -364,7 +368,7 @@ fn inconsistent_data_can_be_used_only_by_a_manual_recovery() {
     };
     assert_eq!(chosen(99), Decision::Grant { ordinal: 1, position: Some(at(OURS, 99)) });
     let refused = chosen(98);
-    let Decision::Blocked { reason: Reason::DataLost, message } = refused else { panic!("{refused:?}") };
+    let Decision::Blocked { reason: Reason::DataLost, message, .. } = refused else { panic!("{refused:?}") };
     assert!(message.contains("newest data is on shop-0") && message.contains("bootstrapFrom"), "{message}");
 }
 

@@ -189,9 +189,11 @@ impl Import<'_> {
     }
 
     async fn check(&mut self) -> Result<Names, Stop> {
-        let mut found = self.list(&self.sql(include_str!("obstacles.sql"))).await?;
+        let obstacles = self.ask::<2>(&self.sql(include_str!("obstacles.sql"))).await?;
+        let lacks_temporary = obstacles.iter().any(|[_, lacks_temporary]| lacks_temporary == "t");
+        let mut found: Vec<String> = obstacles.into_iter().map(|[message, _]| message).collect();
         // This check needs the privileges that the first one names.
-        if !found.iter().any(|obstacle| obstacle.contains("GRANT TEMPORARY")) {
+        if !lacks_temporary {
             found.extend(self.inlined_functions().await?);
         }
         if found.is_empty() {
