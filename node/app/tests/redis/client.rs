@@ -10,9 +10,13 @@ pub(super) struct Client(BufReader<TcpStream>);
 
 impl Client {
     pub(super) fn new(cluster: &Cluster, member: usize) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", cluster.redis[member % MEMBERS])).unwrap();
-        stream.set_read_timeout(Some(2 * WAIT_TIMEOUT)).unwrap();
-        Self(BufReader::new(stream))
+        Self::connect(cluster.redis[member % MEMBERS]).unwrap()
+    }
+
+    pub(super) fn connect(port: u16) -> io::Result<Self> {
+        let stream = TcpStream::connect(("127.0.0.1", port))?;
+        stream.set_read_timeout(Some(2 * WAIT_TIMEOUT))?;
+        Ok(Self(BufReader::new(stream)))
     }
 
     pub(super) fn ask(&mut self, line: &str) -> String {

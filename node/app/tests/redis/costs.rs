@@ -10,7 +10,7 @@ use super::client::Client;
 /// It is in every key and element, so that their traffic can be told from heartbeats.
 const MARK: &str = "marked";
 
-/// One partition, with a relay between the members.
+/// A cluster with a relay between the members.
 struct Relayed {
     cluster: Cluster,
     link: Link,
@@ -22,7 +22,11 @@ impl Relayed {
     }
 
     async fn with_options(options: &[&str]) -> Self {
-        let role = [&["sync", "--partitions", "1", "--durable-keys", "durable:*"], options].concat();
+        Self::with_partitions("1", options).await
+    }
+
+    async fn with_partitions(partitions: &str, options: &[&str]) -> Self {
+        let role = [&["sync", "--partitions", partitions, "--durable-keys", "durable:*"], options].concat();
         let mut cluster = Cluster::stopped(&role, MEMBERS, Founder::Peers);
 
         let mut link = Link::default();
@@ -103,6 +107,33 @@ async fn a_pipeline_for_one_partition_takes_few_round_trips_and_syncs() {
         assert!(replies.chunks(expected.len()).all(|replies| replies == expected), "{replies:?}");
         assert!((1..=30).contains(&round_trips(&traffic)) && entries <= 30, "{}", commands[0]);
     }
+}
+
+#[tokio::test]
+async fn many_plain_writes_for_sixteen_partitions_take_few_round_trips() {
+    let relayed = Relayed::with_partitions("16", &[]).await;
+    let mut client = relayed.remote_client().await;
+    let write = |at: usize| match at % 4 {
+        0 => format!("SET {MARK}:{at} v"),
+        1 => format!("SET {MARK}:{at} v EX 600"),
+        2 => format!("DEL {MARK}:{}", at - 2),
+        _ => format!("DEL {MARK}:missing:{at}"),
+    };
+    let writes: Vec<_> = (0..200).map(write).collect();
+    let as_multi = [&["MULTI".to_owned()], &writes[..], &["EXEC".to_owned()]].concat();
+
+    for commands in [&writes, &as_multi] {
+        // On a busy machine, the locks may take too long. The writes then go one after the other.
+        until("the writes go together", async || {
+            let (replies, traffic) = relayed.record(&mut client, commands).await;
+            let replies = &replies[replies.len() - writes.len()..];
+            assert!(replies.chunks(4).all(|replies| replies == ["+OK", "+OK", ":1", ":0"]), "{replies:?}");
+            (round_trips(&traffic) <= 40).then_some(())
+        })
+        .await;
+    }
+    assert_eq!(client.ask("DBSIZE"), ":51");
+    assert!(client.ask(&format!("TTL {MARK}:1"))[1..].parse::<u32>().unwrap() > 400);
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! A connection's commands take effect in the order sent.
 
+mod bursts;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

@@ -11,7 +11,7 @@ use quartet_raft::MemberId;
 use crate::home::Home;
 use crate::job::{DoneParts, Finished, IsDeclared, IsDurable, Job};
 use crate::lines::{Lines, Response};
-use crate::message::{Clear, Kind, Message, Recalled, Refusal, Transaction};
+use crate::message::{BurstStep, Clear, Kind, Message, Recalled, Refusal, Transaction};
 use crate::pending::Pending;
 use crate::{LOCK_TIMEOUT, Limits, NewValue, Outcome, millis};
 
@@ -86,7 +86,7 @@ impl Cache {
         self.home.evictions()
     }
 
-    /// Number of lines of this member that a write has invalidated.
+    /// Number of lines of this member that a write or an eviction has invalidated.
     pub fn invalidated(&self) -> u64 {
         self.lines.invalidated()
     }
@@ -226,6 +226,12 @@ impl Cache {
     pub fn unlock(&mut self, now: Duration, partition: u32, transaction: &str) {
         let value = NewValue { once: Some(transaction.into()), ..NewValue::default() };
         self.send_update(now, partition, "", value, LOCK_TIMEOUT);
+    }
+
+    /// Like [`Self::unlock`], for a burst that has sent no writes. See [`BurstStep::Cancel`].
+    pub fn cancel_burst(&mut self, now: Duration, partition: u32, transaction: &str) {
+        let cancel = Transaction { burst: BurstStep::Cancel.into(), ..Transaction::default() };
+        self.transact(now, partition, transaction, &cancel, LOCK_TIMEOUT);
     }
 
     fn send_update(
@@ -427,6 +433,7 @@ impl Cache {
     /// Handles the messages that this member sent to itself.
     fn deliver_to_self(&mut self, now: Duration) {
         loop {
+            self.home.recall_evicted(now, &mut self.effects);
             self.unsorted.extend(self.effects.drain(..));
             match self.unsorted.pop_front() {
                 Some(Effect::Send { to, message }) if to == self.own => self.handle(now, to, message),

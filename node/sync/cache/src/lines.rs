@@ -74,7 +74,7 @@ impl Lines {
         }
     }
 
-    /// Number of lines that were invalidated by a write.
+    /// Number of lines that were invalidated by a write or an eviction.
     pub(crate) fn invalidated(&self) -> u64 {
         self.invalidated
     }

@@ -144,6 +144,21 @@ pub struct Transaction {
     /// valid.
     #[prost(uint32, repeated, tag = "4")]
     pub only_read: Vec<u32>,
+    /// Set it only when all members support bursts.
+    #[prost(enumeration = "BurstStep", tag = "5")]
+    pub burst: i32,
+}
+
+/// What a [`Transaction`] does for a *burst*: writes of evictable keys that go to all their homes at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum BurstStep {
+    None = 0,
+    /// Locks the keys only if they are evictable, and no other transaction has claimed one. Otherwise the answer is empty.
+    /// If these locks end before an update has changed a key, the home drops the values of all keys.
+    Lock = 1,
+    /// Ends the locks and keeps the values, because no home was sent an update.
+    Cancel = 2,
 }
 
 /// Requests of one member that wait for the locks of a transaction.
@@ -353,6 +368,9 @@ pub(crate) struct PageDetails {
     /// The next page begins with the last value of this one, and continues its structure.
     #[prost(bool, tag = "4")]
     pub(crate) is_continued: bool,
+    /// The transactions in `locks` that are bursts, and whose writes have not arrived.
+    #[prost(string, repeated, tag = "5")]
+    pub(crate) unwritten: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -30,25 +30,16 @@ struct GrantedLease {
     number: u64,
     until: Duration,
     suspended_until: Duration,
-    /// The home's count of evictions when the shared lease began.
-    evictions: u64,
 }
 
 impl SharedLeases {
-    /// Returns the number of the shared lease. After an eviction it must run out, because listings miss evicted keys: a
-    /// client that deletes all listed keys would go on reading them.
-    pub(crate) fn extend(
-        &mut self,
-        now: Duration,
-        member: MemberId,
-        lease: Duration,
-        evictions: u64,
-    ) -> Option<u64> {
+    /// Returns the number of the shared lease, or None while it is suspended.
+    pub(crate) fn extend(&mut self, now: Duration, member: MemberId, lease: Duration) -> Option<u64> {
         let granted = self.0.entry(member).or_default();
         if now >= granted.until {
-            *granted = GrantedLease { number: granted.number + 1, evictions, ..GrantedLease::default() };
+            *granted = GrantedLease { number: granted.number + 1, ..GrantedLease::default() };
         }
-        (now >= granted.suspended_until && granted.evictions == evictions).then(|| {
+        (now >= granted.suspended_until).then(|| {
             granted.until = granted.until.max(now + with_clock_drift(lease));
             granted.number
         })
@@ -56,7 +47,13 @@ impl SharedLeases {
 
     /// Stops extending the lease of a member that does not answer a recall, so that its reads do not delay the write.
     pub(crate) fn suspend(&mut self, member: MemberId, until: Duration) {
-        self.0.entry(member).or_default().suspended_until = until;
+        let granted = self.0.entry(member).or_default();
+        granted.suspended_until = granted.suspended_until.max(until);
+    }
+
+    /// Lets the member's present shared lease run out, and all its lines with it.
+    pub(crate) fn end(&mut self, member: MemberId) {
+        self.suspend(member, Duration::MAX);
     }
 
     /// When the line expires, unless the shared lease is extended before.

@@ -37,6 +37,8 @@ pub enum Mode {
     /// The actions are separate commands, each for one key and without scripts. The first of them take effect, as many as
     /// the report has replies, and each as if it had been sent alone.
     Pipeline = 3,
+    /// The part of a burst for one partition: plain writes of evictable keys, which need no room.
+    Burst = 4,
 }
 
 /// A step for one key, or a whole `RENAME`, `RENAMENX` or `MSETNX`.

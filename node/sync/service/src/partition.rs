@@ -48,13 +48,14 @@ pub mod command {
     }
 }
 
-/// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, and level 4 adds
-/// transactions and large collections of the cache.
-pub const LEVEL: u32 = 4;
+/// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, level 4 adds
+/// transactions and large collections of the cache, and level 5 its bursts.
+pub const LEVEL: u32 = 5;
 /// The first levels, each with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
 pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (BLOBS_LEVEL, 5)];
 /// The same for the later levels.
-pub(crate) const LATER_LEVEL_VERSIONS: [(u32, u16); 1] = [(TRANSACTION_LEVEL, TRANSACTION_VERSION)];
+pub(crate) const LATER_LEVEL_VERSIONS: [(u32, u16); 2] =
+    [(TRANSACTION_LEVEL, TRANSACTION_VERSION), (BURST_LEVEL, 10)];
 
 /// A command without effect. It is sent with an idempotency key to the partition of the key, which then remembers the
 /// request that the key belongs to, even if the request itself goes to another partition.
@@ -437,6 +438,8 @@ pub(crate) const TRANSACTION_LEVEL: u32 = 4;
 pub(crate) const TRANSACTION_VERSION: u16 = 8;
 /// The level from which large collections are structures, the log has edits of collections, and pipelines travel as runs.
 pub(crate) const STRUCTURE_LEVEL: u32 = 4;
+/// The level from which homes lock the keys of bursts, and hand these locks over.
+pub(crate) const BURST_LEVEL: u32 = 5;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

@@ -28,7 +28,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 7 | policies, lifecycle rules and tags of StorageCluster |
 /// | 8 | transactions of SyncCluster over several keys |
 /// | 9 | levels of the topology of ShardedDatabase |
-pub const VERSION: u16 = 9;
+/// | 10 | bursts of writes in the cache of SyncCluster |
+pub const VERSION: u16 = 10;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

@@ -34,7 +34,7 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    fn end(&self, shared_leases: &SharedLeases) -> Duration {
+    pub(super) fn end(&self, shared_leases: &SharedLeases) -> Duration {
         self.until.max(
             self.coverage
                 .and_then(|coverage| shared_leases.end_of(self.member, coverage))
@@ -45,7 +45,8 @@ impl Holder {
 
 /// A request that waits until other members have given up their lines.
 pub(super) struct ActiveRequest {
-    pub(super) request: Request,
+    /// None if the home recalls the lines because it has evicted the value.
+    pub(super) request: Option<Request>,
     pub(super) number: u64,
     pub(super) version: u64,
     /// The holders may keep their lines as Shared.

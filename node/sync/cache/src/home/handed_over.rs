@@ -22,14 +22,22 @@ pub(super) struct HandedOverValues {
     values: Vec<(String, Stored)>,
     /// Where each page so far begins, by the page's offset. Offsets also count the details of pages.
     page_starts: BTreeMap<u64, Place>,
-    /// See [`PageDetails::locks`].
-    locks: BTreeMap<String, String>,
+    locks: HandedLocks,
     pub(super) bytes: usize,
     /// Jobs that have not finished. They may still write their keys to the log.
     jobs: usize,
     /// The home was still fetching the values of this term.
     earlier_term: Option<u64>,
     asked_at: Duration,
+}
+
+/// The locks that the next home takes over.
+#[derive(Clone, Default)]
+pub(super) struct HandedLocks {
+    /// See [`PageDetails::locks`].
+    pub(super) keys: BTreeMap<String, String>,
+    /// See [`PageDetails::unwritten`].
+    pub(super) unwritten: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -40,12 +48,7 @@ struct Place {
 }
 
 impl HandedOverValues {
-    pub(super) fn new(
-        now: Duration,
-        jobs: usize,
-        earlier_term: Option<u64>,
-        locks: BTreeMap<String, String>,
-    ) -> Self {
+    pub(super) fn new(now: Duration, jobs: usize, earlier_term: Option<u64>, locks: HandedLocks) -> Self {
         Self {
             values: Vec::new(),
             page_starts: [(0, Place::default())].into(),
@@ -92,8 +95,9 @@ impl HandedOverValues {
             return Some(fetched::Result::NotYet(()));
         }
         let mut next = *self.page_starts.get(&offset)?;
-        let locks = if offset == 0 { self.locks.clone() } else { BTreeMap::new() };
-        let mut details = PageDetails { locks, ..PageDetails::default() };
+        let locks = if offset == 0 { self.locks.clone() } else { HandedLocks::default() };
+        let mut details =
+            PageDetails { locks: locks.keys, unwritten: locks.unwritten, ..PageDetails::default() };
         let (mut values, mut bytes) = (Vec::new(), 0);
         while bytes < PAGE_BYTES
             && let Some((key, stored)) = self.values.get_mut(next.index)
@@ -135,7 +139,7 @@ impl HandedOverValues {
 
     /// Whether values would be lost if this member stopped now.
     pub(super) fn is_awaited(&self, now: Duration) -> bool {
-        (!self.values.is_empty() || !self.locks.is_empty() || self.earlier_term.is_some())
+        (!self.values.is_empty() || !self.locks.keys.is_empty() || self.earlier_term.is_some())
             && now < self.asked_at + HANDOVER_TIMEOUT
     }
 

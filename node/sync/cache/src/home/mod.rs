@@ -83,6 +83,18 @@ impl Home {
         self.values.evictions
     }
 
+    /// Takes back the lines of the values that were evicted since the last call.
+    pub(crate) fn recall_evicted(&mut self, now: Duration, out: &mut Vec<Effect>) {
+        while let Some((partition, key)) = self.values.evicted.pop() {
+            if let Some(leadership) = self.leaderships.get_mut(&partition) {
+                leadership.recall_evicted(
+                    &mut Step { now, lease: self.lease, values: &mut self.values, out },
+                    &key,
+                );
+            }
+        }
+    }
+
     pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<&Bytes> {
         let partition = self.values.partition_of(key)?;
         self.leaderships.get(&partition).filter(|leadership| leadership.serves(now, key))?;
@@ -198,7 +210,8 @@ impl Home {
     /// This member no longer leads the partition. Pending requests were not applied.
     pub(crate) fn step_down(&mut self, now: Duration, partition: u32, out: &mut Vec<Effect>) {
         if let Some(leadership) = self.leaderships.remove(&partition) {
-            let (term, mut handed) = (leadership.term, leadership.close(now, out));
+            let term = leadership.term;
+            let mut handed = leadership.close(now, &mut self.values, out);
             for (key, stored) in self.values.take(partition) {
                 if stored.is_alive(now) {
                     handed.add(key, stored);

@@ -25,6 +25,8 @@ pub(super) struct Values {
     pub(super) is_durable: Option<IsDurable>,
     pub(super) is_declared: Option<IsDeclared>,
     pub(super) evictions: u64,
+    /// The evicted keys whose lines are not recalled yet, each with its partition.
+    pub(super) evicted: Vec<(u32, String)>,
     /// The size of a directory up to which shared leases cover new lines.
     pub(super) covered_max: usize,
 }
@@ -46,6 +48,11 @@ impl Values {
 
     pub(super) fn is_declared(&self, key: &str) -> bool {
         self.is_declared.as_ref().is_some_and(|is_declared| is_declared(key))
+    }
+
+    /// Whether a plain write of the key stays out of the log.
+    pub(super) fn is_evictable(&self, partition: u32, key: &str) -> bool {
+        !self.is_durable(partition, key) && !self.is_declared(key)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -126,13 +133,15 @@ impl Values {
 
     pub(super) fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        let first_use = |values: &&mut Lru<Stored>| values.oldest().map_or(i64::MAX, |it| it.used_at_us);
+        let first_use = |values: &Lru<Stored>| values.oldest().map_or(i64::MAX, |it| it.used_at_us);
         while self.bytes() > bytes_max
-            && let Some((key, evicted)) =
-                self.partitions.values_mut().min_by_key(first_use).and_then(Lru::pop_oldest)
+            && let Some((&partition, values)) =
+                self.partitions.iter_mut().min_by_key(|(_, values)| first_use(values))
+            && let Some((key, stored)) = values.pop_oldest()
         {
             self.evictions += 1;
-            self.cancel_expiry(&key, &evicted);
+            self.cancel_expiry(&key, &stored);
+            self.evicted.push((partition, key));
         }
     }
 

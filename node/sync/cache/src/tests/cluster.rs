@@ -12,7 +12,7 @@ use crate::structure::Structure;
 use crate::{Cache, Effect, Limits, NewValue, Outcome, Response};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
-const PARTITION: u32 = 0;
+pub(super) const PARTITION: u32 = 0;
 /// The only durable key. An update adds 1 to it.
 pub(super) const SUM: &str = "sum";
 
@@ -233,7 +233,7 @@ impl Cluster {
             keys,
             update: value.map(|value| value.to_string().into()),
             is_locked,
-            only_read: Vec::new(),
+            ..Transaction::default()
         };
         let now = self.clock(at);
         let response = self.nodes[usize::from(at)].cache.transact(now, PARTITION, id, &transaction, TIMEOUT);
@@ -256,7 +256,8 @@ impl Cluster {
     pub(super) fn read_all(&mut self, at: u16, id: &str, keys: &[&str]) -> u64 {
         let only_read = (0..).take(keys.len()).collect();
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-        let transaction = Transaction { keys, update: Some(Bytes::new()), is_locked: false, only_read };
+        let transaction =
+            Transaction { keys, update: Some(Bytes::new()), only_read, ..Transaction::default() };
         let now = self.clock(at);
         let response = self.nodes[usize::from(at)].cache.transact(now, PARTITION, id, &transaction, TIMEOUT);
         self.answer_id(at, response)

@@ -1,5 +1,6 @@
 //! Tests with whole clusters: the states of lines, and random schedules that a checker verifies.
 
+mod bursts;
 mod cluster;
 mod eviction;
 mod handover;

@@ -1,3 +1,7 @@
+//! Random schedules of requests and faults, whose histories a checker verifies.
+
+mod bursts;
+
 use std::collections::BTreeMap;
 
 use quartet_history::cache::{CacheAnswer, CacheOperation, CacheRequest, Violation, check};

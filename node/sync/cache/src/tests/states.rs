@@ -229,6 +229,28 @@ fn no_shared_lease_keeps_an_evicted_value() {
 }
 
 #[test]
+fn an_eviction_leaves_the_lines_of_other_keys() {
+    for is_read_first in [false, true] {
+        let mut cluster = with_shared_lease();
+        for round in 0..10 {
+            let key = format!("large {round}");
+            write(&mut cluster, 0, &key, Some(&"v".repeat(300_000)));
+            if is_read_first {
+                found(&mut cluster, 1, &key);
+            }
+            // The home evicts what was not read for the longest time.
+            keep_reading(&mut cluster, 10);
+            let now = cluster.clock(1);
+            assert_eq!(cluster.nodes[1].cache.hit(now, "rare"), Some("a".into()), "round {round}");
+            keep_reading(&mut cluster, 1);
+        }
+
+        assert_eq!(cluster.nodes[0].cache.evictions(), 9);
+        assert_eq!(found(&mut cluster, 1, "large 8"), None);
+    }
+}
+
+#[test]
 fn waiting_updates_of_a_durable_key_share_entries_of_the_log() {
     let mut cluster = Cluster::with_home(3);
     // At such times, the copies of the key do not expire.

@@ -1,12 +1,13 @@
-//! Grants lines.
+//! Grants lines, and takes them back when their value is evicted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quartet_raft::MemberId;
 
 use super::{DIRECTORY_MAX, Leadership};
 use crate::home::Step;
-use crate::home::directory::Holder;
+use crate::home::directory::{ActiveRequest, Holder};
 use crate::message::{Get, Granted, Tenancy, reply};
 use crate::shared_lease::Coverage;
 use crate::{LEASE_MAX, State, millis, with_clock_drift};
@@ -57,7 +58,7 @@ impl Leadership {
         expires_at: Option<Duration>,
     ) -> Option<Tenancy> {
         let lease = step.lease.min((self.confirmed? + LEASE_MAX).saturating_sub(step.now));
-        let number = self.shared_leases.extend(step.now, from, lease, step.values.evictions)?;
+        let number = self.shared_leases.extend(step.now, from, lease)?;
         let has_room = self.directory.len() <= step.values.covered_max && key.len() <= COVERED_KEY_BYTES_MAX;
         // Less than the TTL, because the holder's clock may be slow.
         let left = expires_at.map_or(COVERED_MAX, |at| COVERED_MAX.min(at.saturating_sub(step.now) / 8 * 7));
@@ -66,6 +67,29 @@ impl Leadership {
         holder.coverage =
             holder.coverage.max(Some(Coverage { number, until: step.now + with_clock_drift(line) }));
         Some(Tenancy { number, lease_ms: millis(lease), line_ms: millis(line) })
+    }
+
+    /// A shared lease must not keep the line of an evicted key, because listings miss that key: a client that deletes all
+    /// listed keys would go on reading it. Other lines expire soon by themselves.
+    pub(crate) fn recall_evicted(&mut self, step: &mut Step, key: &str) {
+        let version = self.version();
+        let Some(entry) = self.directory.get_mut(key) else { return };
+        let covered = entry.holders.iter().filter(|holder| holder.coverage.is_some());
+        let covered = covered.filter(|holder| step.now < holder.end(&self.shared_leases));
+        let unanswered: BTreeSet<_> = covered.map(|holder| holder.member).collect();
+
+        if entry.is_busy() {
+            // A key has only one recall at a time.
+            for member in unanswered {
+                self.shared_leases.end(member);
+            }
+        } else if !unanswered.is_empty() {
+            self.recalls += 1;
+            let active =
+                ActiveRequest { request: None, number: self.recalls, version, share: false, unanswered };
+            entry.active = Some(Box::new(active));
+            self.recall(step, key);
+        }
     }
 
     /// Records the holder of a line and returns its lease in milliseconds. The lease ends before the value expires and

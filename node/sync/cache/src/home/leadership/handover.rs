@@ -2,7 +2,7 @@
 //!
 //! It may give up at any time: the values that it has by then are current, and the others are lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use prost::Message as _;
 use quartet_raft::MemberId;
 
 use super::Leadership;
-use crate::home::handed_over::HANDOVER_TIMEOUT;
+use crate::home::handed_over::{HANDOVER_TIMEOUT, HandedLocks};
 use crate::home::{Step, Stored};
 use crate::message::{Fetch, Fetched, HandedValue, Kind, Page, PageDetails, fetched};
 use crate::structure::Structure;
@@ -30,8 +30,7 @@ pub(super) struct Handover {
     /// The time until a request is repeated. It grows when pages are slow, so that repetitions do not fill the link.
     wait: Duration,
     gives_up_at: Duration,
-    /// See [`PageDetails::locks`].
-    locks: BTreeMap<String, String>,
+    locks: HandedLocks,
     /// The beginning of a structure that the next page continues.
     partial: Vec<u8>,
 }
@@ -46,7 +45,7 @@ impl Handover {
             retry_at: None,
             wait: WAIT_MIN,
             gives_up_at,
-            locks: BTreeMap::new(),
+            locks: HandedLocks::default(),
             partial: Vec::new(),
         }
     }
@@ -68,7 +67,8 @@ impl Handover {
         self.next.offset += page.values.len() as u64;
         let details = page.values.pop_if(|last| last.key.is_empty());
         let mut details = details.and_then(|it| PageDetails::decode(&*it.value).ok()).unwrap_or_default();
-        self.locks.extend(details.locks);
+        self.locks.keys.extend(details.locks);
+        self.locks.unwritten.extend(details.unwritten);
 
         let count = page.values.len();
         for (at, HandedValue { key, value, version, ttl_ms }) in page.values.into_iter().enumerate() {
@@ -169,8 +169,11 @@ impl Leadership {
     fn end_handover(&mut self, step: &mut Step) {
         let Some(Handover { members, next, locks, .. }) = self.handover.take() else { return };
         step.out.extend(members.into_iter().map(|to| Effect::Send { to, message: Kind::Release(next) }));
-        for (key, transaction) in locks {
+        for (key, transaction) in locks.keys {
             self.add_lock(transaction, key, self.opens_at.max(step.now) + LOCK_TIMEOUT);
+        }
+        for transaction in locks.unwritten {
+            self.locks.entry(transaction).and_modify(|locks| locks.awaits_writes = true);
         }
         self.open(step);
     }

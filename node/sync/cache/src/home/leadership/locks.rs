@@ -12,7 +12,8 @@ use bytes::Bytes;
 use super::Leadership;
 use super::transactions::Claim;
 use crate::LOCK_TIMEOUT;
-use crate::home::{Request, Step, answer, refuse};
+use crate::home::handed_over::HandedLocks;
+use crate::home::{Request, Step, Values, answer, refuse};
 use crate::job::Value;
 use crate::message::{Refusal, Write, reply};
 use crate::structure::Structure;
@@ -31,6 +32,8 @@ pub(super) struct Locks {
     pub(super) claim: Option<Claim>,
     /// See [`crate::job::Job::seen`].
     pub(super) seen: BTreeMap<String, (Value, Option<Structure>)>,
+    /// They belong to a [burst](super::bursts) whose writes have not arrived.
+    pub(super) awaits_writes: bool,
 }
 
 impl Leadership {
@@ -99,19 +102,34 @@ impl Leadership {
         }
     }
 
-    pub(super) fn locks_to_hand_over(&self) -> BTreeMap<String, String> {
+    /// Drops the values that a burst has locked, if their locks are not handed over.
+    pub(super) fn locks_to_hand_over(&self, values: &mut Values) -> HandedLocks {
         let lasting = self.locks.iter().filter(|(_, locks)| locks.outlast_home());
         let all = lasting.flat_map(|(id, locks)| locks.keys.iter().map(|key| (key.clone(), id.clone())));
         let mut bytes = 0;
-        all.take_while(|(key, id)| {
+        let fitting = all.take_while(|(key, id)| {
             bytes += key.len() + id.len();
             bytes <= HANDED_BYTES_MAX
-        })
-        .collect()
+        });
+        let mut handed = HandedLocks { keys: fitting.collect(), unwritten: Vec::new() };
+
+        for (id, locks) in self.locks.iter().filter(|(_, locks)| locks.awaits_writes) {
+            handed.unwritten.push(id.clone());
+            for key in locks.keys.iter().filter(|key| !handed.keys.contains_key(*key)) {
+                values.remove(self.partition, key);
+            }
+        }
+        handed
     }
 
     pub(super) fn unlock(&mut self, step: &mut Step, transaction: &str) {
-        let Some(Locks { keys, claim, .. }) = self.locks.remove(transaction) else { return };
+        let Some(Locks { keys, claim, awaits_writes, .. }) = self.locks.remove(transaction) else { return };
+        if awaits_writes {
+            for key in &keys {
+                step.values.remove(self.partition, key);
+            }
+            self.resume_listings(step);
+        }
         let unblocked = claim.map(|claim| self.withdraw(step, transaction, claim)).unwrap_or_default();
 
         for key in keys {

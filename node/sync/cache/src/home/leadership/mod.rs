@@ -1,5 +1,6 @@
 //! The home of one partition in one term.
 
+mod bursts;
 mod grants;
 mod handover;
 mod jobs;
@@ -17,7 +18,7 @@ use super::clearing::Clearing;
 use super::directory::{ActiveRequest, Entry, Request};
 use super::handed_over::HandedOverValues;
 use super::idempotency::IdempotencyKeys;
-use super::{Step, answer, refuse};
+use super::{Step, Values, answer, refuse};
 use crate::job::{Done, Job};
 use crate::message::{Kind, Recall, Refusal, reply};
 use crate::shared_lease::SharedLeases;
@@ -59,6 +60,8 @@ pub(crate) struct Leadership {
     locks: BTreeMap<String, Locks>,
     /// For each key, the [`transactions`] that have claimed it, the earliest first.
     claims: HashMap<String, VecDeque<String>>,
+    /// Listings that wait for the writes of [`bursts`].
+    listings: Vec<Request>,
 }
 
 impl Leadership {
@@ -82,12 +85,13 @@ impl Leadership {
             idempotency_keys: IdempotencyKeys::default(),
             locks: BTreeMap::new(),
             claims: HashMap::new(),
+            listings: Vec::new(),
         }
     }
 
     /// Refuses all waiting requests. The caller adds the values to the result.
-    pub(super) fn close(self, now: Duration, out: &mut Vec<Effect>) -> HandedOverValues {
-        let locks = self.locks_to_hand_over();
+    pub(super) fn close(self, now: Duration, values: &mut Values, out: &mut Vec<Effect>) -> HandedOverValues {
+        let locks = self.locks_to_hand_over(values);
         let finished: usize = self.unconfirmed.iter().map(|(job, ..)| job.parts.len().max(1)).sum();
         let jobs = self.directory.values().filter(|entry| entry.has_job).count().saturating_sub(finished);
         for (job, done, _) in self.unconfirmed {
@@ -95,10 +99,10 @@ impl Leadership {
         }
         let entries = self.directory.into_values();
         let queued = entries
-            .flat_map(|entry| entry.active.map(|active| active.request).into_iter().chain(entry.queue));
+            .flat_map(|entry| entry.active.and_then(|active| active.request).into_iter().chain(entry.queue));
         let claiming = self.locks.into_values().filter_map(|locks| Some(locks.claim?.waiting?.0));
-        let mut requests: Vec<_> =
-            queued.chain(self.waiting).chain(claiming).map(|request| (request.from, request.id)).collect();
+        let all = queued.chain(self.waiting).chain(self.listings).chain(claiming);
+        let mut requests: Vec<_> = all.map(|request| (request.from, request.id)).collect();
         // The order of the directory is random.
         requests.sort_unstable();
         requests.dedup();
@@ -218,6 +222,7 @@ impl Leadership {
             return self.wait(step, request);
         }
         let Some(request) = self.admit_to_transaction(step, request) else { return };
+        let Some(request) = self.admit_listing(request) else { return };
         match self.directory.get_mut(&request.key) {
             Some(entry) if entry.is_busy() && entry.queue.len() < WAITING_MAX => {
                 entry.queue.push_back(request);
@@ -248,7 +253,7 @@ impl Leadership {
                 let version = known.unwrap_or(newest);
                 let share = request.write.is_none();
                 entry.active = Some(Box::new(ActiveRequest {
-                    request,
+                    request: Some(request),
                     number: self.recalls,
                     version,
                     share,
@@ -264,7 +269,7 @@ impl Leadership {
     }
 
     fn next_request(&mut self, key: &str) -> Option<Request> {
-        self.directory.get_mut(key).filter(|entry| !entry.has_job && !entry.is_locked)?.queue.pop_front()
+        self.directory.get_mut(key).filter(|entry| !entry.is_busy())?.queue.pop_front()
     }
 
     pub(super) fn lent_keys(&self) -> impl Iterator<Item = &str> {
@@ -313,7 +318,9 @@ impl Leadership {
         }
         let Some(entry) = self.directory.get_mut(key) else { return };
         let Some(active) = entry.active.take() else { return };
-        self.execute(step, active.request);
+        if let Some(request) = active.request {
+            self.execute(step, request);
+        }
         match self.next_request(key) {
             Some(next) => self.begin(step, next),
             None => self.schedule(key, None),

@@ -20,7 +20,7 @@ use super::Leadership;
 use super::locks::{LOCKED, Locks};
 use crate::home::{Request, Step, answer, refuse};
 use crate::job::{Change, Done, Finished, Job, Task};
-use crate::message::{Refusal, Transaction, Write, reply};
+use crate::message::{BurstStep, Refusal, Transaction, Write, reply};
 use crate::{Effect, LOCK_TIMEOUT};
 
 pub(super) struct Claim {
@@ -43,6 +43,8 @@ impl Locks {
 impl Leadership {
     pub(super) fn transact(&mut self, step: &mut Step, id: &str, request: Request, encoded: Bytes) {
         match Transaction::decode(encoded) {
+            Ok(burst) if burst.burst() == BurstStep::Lock => self.lock_burst(step, id, request, burst),
+            Ok(burst) if burst.burst() == BurstStep::Cancel => self.cancel_burst(step, id, &request),
             Ok(transaction) if !transaction.keys.is_empty() && !transaction.is_locked => {
                 self.claim(step, id, request, transaction);
             }
@@ -61,7 +63,7 @@ impl Leadership {
         !keys.is_empty() && keys.iter().all(is_ready)
     }
 
-    fn claim(&mut self, step: &mut Step, id: &str, request: Request, transaction: Transaction) {
+    pub(super) fn claim(&mut self, step: &mut Step, id: &str, request: Request, transaction: Transaction) {
         // An earlier attempt may have left locks.
         self.unlock(step, id);
 
@@ -124,6 +126,9 @@ impl Leadership {
             Some((request, transaction)) if transaction.update.is_some() => {
                 self.start_parts(step, id, &request, transaction);
             }
+            Some((request, burst)) if burst.burst() == BurstStep::Lock => {
+                self.complete_burst(step, id, &request, &burst);
+            }
             Some((request, _)) => answer(request.from, request.id, LOCKED, step.out),
             None => {}
         }
@@ -178,11 +183,15 @@ impl Leadership {
 
         let result = match finished {
             Ok(whole) => {
+                let has_effect = parts.iter().any(|done| done.change != Change::None);
                 for (part, done) in job.parts.iter().zip(parts) {
                     self.store(step, part, &done);
                     if !is_single_update {
                         self.note_seen(id, part, done);
                     }
+                }
+                if has_effect {
+                    self.stop_awaiting_writes(step, id);
                 }
                 reply::Result::Updated(whole.answer)
             }

@@ -36,6 +36,7 @@
 //! | update | a request that reads and changes a value in one step at its home, such as `INCR` |
 //! | program | the Redis commands of an update for one key, which the `Cache` carries as bytes |
 //! | run | a list of commands for several keys of one partition |
+//! | burst | many plain writes that go to the homes of several partitions at once, under locks |
 //! | job | a request that the home's `Cache` hands to the runtime |
 //! | draft | a key as a job would leave it; dropping the draft undoes the job |
 //! | slot | the part of a draft that commands read and change: the value and its TTL |
@@ -81,7 +82,7 @@ use quartet_member::{Shell, Standings};
 use quartet_raft::MemberId;
 use quartet_redis::declared::{DeclaredKeys, Durability};
 use quartet_replica::wire;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 use super::clock;
 use crate::partition::{Gauges, STRUCTURE_LEVEL};
@@ -94,8 +95,6 @@ use room::DurableRoom;
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause after a failed confirmation, which may have failed immediately.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
-/// Scripts that run at the same time.
-const COMPUTING_MAX: usize = 2;
 
 pub(in crate::service) struct Request<'a> {
     pub(in crate::service) partition: u32,
@@ -117,6 +116,8 @@ pub(in crate::service) enum Access {
     UpdateLocked(String, Bytes),
     /// See [`Cache::transact`]. Needs [`Runtime::supports_transactions`].
     Transact(String, Transaction),
+    /// Locks the keys of a burst, and gives up after this time.
+    LockBurst(String, Transaction, Duration),
 }
 
 /// See the methods of [`Cache`] with these names.
@@ -138,8 +139,8 @@ struct Inner {
     declared: DeclaredKeys,
     state: Mutex<State>,
     log: Arc<Log>,
-    /// The turns of [`Runtime::compute`].
-    computing: Semaphore,
+    /// The threads of [`Runtime::compute`].
+    computing: computing::Threads,
     /// Signals that the next deadline is earlier than before.
     rescheduled: Notify,
     started_at: Duration,
@@ -160,7 +161,7 @@ struct State {
 /// A request that the cache has taken.
 enum Submitted {
     Done(Outcome),
-    Waits(oneshot::Receiver<Outcome>, Scope),
+    Waits(oneshot::Receiver<Outcome>, Option<Scope>),
 }
 
 impl Runtime {
@@ -186,7 +187,7 @@ impl Runtime {
             declared,
             state: Mutex::new(state),
             log,
-            computing: Semaphore::new(COMPUTING_MAX),
+            computing: computing::Threads::new(),
             rescheduled: Notify::new(),
             started_at: clock::now(),
         });
@@ -267,7 +268,9 @@ impl Runtime {
                 Submitted::Waits(receiver, scope) => {
                     // The sender is dropped if the member's data was reset.
                     let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown));
-                    scope.record(&self.0.shell, failure_of_cluster(&outcome));
+                    if let Some(scope) = scope {
+                        scope.record(&self.0.shell, failure_of_cluster(&outcome));
+                    }
                     outcome
                 }
             };
@@ -329,8 +332,12 @@ impl Runtime {
 impl State {
     fn submit(&mut self, now: Duration, request: Request<'_>) -> Submitted {
         let Request { partition, key, access } = request;
-        let is_read = matches!(access, Access::Read(_));
-        let scope = if is_read { Scope::Reads(partition) } else { Scope::Writes(partition) };
+        let scope = match access {
+            Access::Read(_) => Some(Scope::Reads(partition)),
+            // No command fails if this does.
+            Access::LockBurst(..) => None,
+            _ => Some(Scope::Writes(partition)),
+        };
 
         let cache = &mut self.cache;
         let response = match access {
@@ -343,6 +350,7 @@ impl State {
                 cache.update_locked(now, partition, key, &id, update, TIMEOUT)
             }
             Access::Transact(id, transaction) => cache.transact(now, partition, &id, &transaction, TIMEOUT),
+            Access::LockBurst(id, burst, timeout) => cache.transact(now, partition, &id, &burst, timeout),
         };
 
         match response {

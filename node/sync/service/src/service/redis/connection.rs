@@ -263,8 +263,10 @@ impl Connection {
         };
 
         let classified = self.session.classify(&step, is_alone);
-        if classified.is_none() || self.pipeline.is_full() {
+        if classified.is_none() {
             self.send_pipeline(service).await?;
+        } else if self.pipeline.is_full() {
+            self.send_full_pipeline(service).await?;
         }
         match classified {
             Some((class, name)) => self.pipeline.add(class, service.cache.partition(&name), name, step),

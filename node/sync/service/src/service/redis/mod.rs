@@ -55,6 +55,7 @@
 //! replies towards the share.
 
 mod batch;
+mod burst;
 mod cache;
 mod connection;
 mod database;

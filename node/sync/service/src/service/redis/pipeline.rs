@@ -1,13 +1,16 @@
 //! Collects small commands of one connection that can wait for other members together, without changing their order.
 //!
 //! Neighboring commands for one key form a *group*, which can travel as one program. Neighboring groups for one partition
-//! travel as one [run](super::run), and messages as one list. For reads of several keys, the lines are fetched together,
-//! and then read in order. This file only forms the groups. `connection/pipelined.rs` sends them.
+//! travel as one [run](super::run), many plain writes as one [`burst`], and messages as one list. For reads of several keys,
+//! the lines are fetched together, and then read in order.
+//!
+//! This file only forms the groups. `connection/pipelined.rs` sends them.
 
 use bytes::Bytes;
 use quartet_redis::command::{Command, Kind, Step};
 use quartet_redis::key;
 
+use super::burst::{self, Write};
 use super::cache::is_read;
 use crate::service::transit::SMALL_BYTES;
 use crate::service::{Service, channels};
@@ -92,6 +95,19 @@ impl Pipeline {
         self.commands > 1 && !self.is_full()
     }
 
+    /// Removes as many groups as a burst needs from the end, if those before them are still enough for one.
+    pub(super) fn split_off_last_writes(&mut self) -> Self {
+        let last_writes = self.groups.iter().rev().take(2 * burst::WRITES_MIN);
+        if last_writes.take_while(|group| group.is_plain_write()).count() < 2 * burst::WRITES_MIN {
+            return Self::default();
+        }
+
+        let groups = self.groups.split_off(self.groups.len() - burst::WRITES_MIN);
+        let commands = groups.iter().map(|group| group.steps.len()).sum();
+        let bytes = groups.iter().map(|group| group.bytes).sum();
+        Self { groups, commands, bytes }
+    }
+
     pub(super) fn add(&mut self, class: Class, partition: Option<u32>, name: String, mut step: Step) {
         if step.is("unlink") {
             step.arguments[0] = "del".into();
@@ -120,6 +136,17 @@ impl Group {
             [step] if step.is("get") => Some(step.key()),
             _ => None,
         }
+    }
+
+    /// Whether the group can be part of a burst.
+    pub(super) fn is_plain_write(&self) -> bool {
+        self.class != Class::Reading && self.partition.is_some() && self.steps.iter().all(burst::is_plain)
+    }
+
+    /// The group must be a [plain write](Self::is_plain_write).
+    pub(super) fn writes(&self) -> impl Iterator<Item = Write<'_>> {
+        let partition = self.partition.unwrap_or_default();
+        self.steps.iter().map(move |step| Write { name: &self.name, partition, step })
     }
 
     fn has_room(&self) -> bool {

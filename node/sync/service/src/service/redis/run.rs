@@ -80,8 +80,8 @@ fn transaction(groups: &[Group], reply_bytes_max: usize) -> Transaction {
     Transaction {
         keys,
         update: Some(run.encode_to_vec().into()),
-        is_locked: false,
         only_read: only_read.collect(),
+        ..Transaction::default()
     }
 }
 
@@ -89,7 +89,7 @@ fn writes(step: &Step) -> bool {
     Command::of(&step.arguments).is_ok_and(|command| command.writes)
 }
 
-fn count_in_metrics(service: &Service, groups: &[Group], replies: &[Reply]) {
+pub(super) fn count_in_metrics(service: &Service, groups: &[Group], replies: &[Reply]) {
     let steps = groups.iter().flat_map(|group| group.steps.iter().map(|step| (group.class, step)));
     let mut reads = 0;
     let mut puts = 0;

@@ -1,7 +1,9 @@
 //! Keeps slow programs from blocking the cache.
 //!
 //! A *quick* program runs where it is, even while the cache is locked. Any other waits for a *turn* on another thread.
+//! These threads stay, because each keeps a Lua interpreter, which cannot change threads.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use quartet_redis::collection::is_collection;
@@ -9,9 +11,12 @@ use quartet_redis::command::Step;
 use quartet_redis::operation::Slot;
 use quartet_redis::program::Program;
 use quartet_redis::script;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::{Runtime, TIMEOUT};
 
+/// Scripts that run at the same time.
+const THREADS_MAX: usize = 2;
 /// A longer program does not run while the cache is locked.
 pub(super) const QUICK_STEPS_MAX: usize = 64;
 /// Nor does one with more arguments in all its steps.
@@ -51,7 +56,100 @@ impl Runtime {
         wait_max: Duration,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let _turn = tokio::time::timeout(wait_max, self.0.computing.acquire()).await.ok()?;
-        tokio::task::spawn_blocking(work).await.ok()
+        self.0.computing.run(wait_max, work).await
+    }
+}
+
+/// A thread starts when it is first needed. It ends when this is dropped and its work is done.
+pub(super) struct Threads {
+    turns: Arc<Semaphore>,
+    /// The most recently used last.
+    idle: Arc<Mutex<Vec<Thread>>>,
+}
+
+/// Has at most one piece of work at a time.
+type Thread = mpsc::Sender<Box<dyn FnOnce() + Send>>;
+
+impl Threads {
+    pub(super) fn new() -> Self {
+        Self { turns: Arc::new(Semaphore::new(THREADS_MAX)), idle: Arc::default() }
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        wait_max: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let turn =
+            tokio::time::timeout(wait_max, Arc::clone(&self.turns).acquire_owned()).await.ok()?.ok()?;
+        let idle_thread = lock(&self.idle).pop();
+        let thread = idle_thread.or_else(start_thread)?;
+
+        // The turn lasts until the work is done, even if the caller stops waiting.
+        let (sender, outcome) = oneshot::channel();
+        let idle = Arc::clone(&self.idle);
+        let same_thread = thread.clone();
+        let job = move || {
+            let value = work();
+            lock(&idle).push(same_thread);
+            drop(turn);
+            let _ = sender.send(value);
+        };
+        thread.send(Box::new(job)).ok()?;
+        outcome.await.ok()
+    }
+}
+
+fn start_thread() -> Option<Thread> {
+    let (thread, jobs): (Thread, _) = mpsc::channel();
+    let started = std::thread::Builder::new().name("computing".into()).spawn(move || {
+        script::keep_interpreter();
+        for job in jobs {
+            job();
+        }
+    });
+    started.inspect_err(|error| tracing::warn!(%error, "Cannot start a thread for scripts")).ok()?;
+    Some(thread)
+}
+
+fn lock(idle: &Mutex<Vec<Thread>>) -> MutexGuard<'_, Vec<Thread>> {
+    idle.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use futures::FutureExt;
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_work_runs_on_the_same_few_threads() {
+        let threads = Threads::new();
+        let work = (0..100).map(|_| threads.run(TIMEOUT, || std::thread::current().id()));
+        let used: Option<HashSet<_>> = join_all(work).await.into_iter().collect();
+        assert!(used.unwrap().len() <= THREADS_MAX);
+    }
+
+    #[tokio::test]
+    async fn slow_work_holds_one_turn_until_it_ends_even_if_its_caller_is_gone() {
+        let threads = Threads::new();
+        let abandon_slow_work = || {
+            let (release, released) = mpsc::channel::<()>();
+            assert!(threads.run(TIMEOUT, move || released.recv()).now_or_never().is_none());
+            release
+        };
+
+        let _first = abandon_slow_work();
+        for number in 0..10 {
+            assert_eq!(threads.run(TIMEOUT, move || number).await, Some(number));
+        }
+
+        let second = abandon_slow_work();
+        assert_eq!(threads.run(Duration::ZERO, || 1).await, None);
+        drop(second);
+        assert_eq!(threads.run(TIMEOUT, || 1).await, Some(1));
     }
 }

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_cache::Outcome;
-use quartet_cache::message::Transaction;
+use quartet_cache::message::{BurstStep, Transaction};
 use tokio::task::JoinHandle;
 
-use super::{Access, CONFIRM_AGAIN, Runtime, TIMEOUT, clock};
-use crate::partition::{TRANSACTION_LEVEL, TRANSACTION_VERSION};
+use super::{Access, CONFIRM_AGAIN, Request, Runtime, TIMEOUT, clock};
+use crate::partition::{BURST_LEVEL, TRANSACTION_LEVEL, TRANSACTION_VERSION};
 
 /// For so long after its start, a member may not have applied the level of its partitions yet.
 const CATCH_UP_TIME: Duration = Duration::from_secs(30);
 const RENEW_AFTER: Duration = Duration::from_millis(500);
+/// Readers wait for the locks that a burst already has, so it does not wait long for the others.
+const BURST_LOCK_TIME: Duration = Duration::from_millis(100);
 
 /// Unlocks the keys when it is dropped.
 pub(in crate::service) struct LockedKeys {
@@ -23,6 +25,8 @@ pub(in crate::service) struct LockedKeys {
     renewals: JoinHandle<()>,
     /// False during an upgrade, if a home has no locks yet.
     pub(in crate::service) is_enforced: bool,
+    /// They belong to a burst that has not got all its locks, and so has sent no writes.
+    is_incomplete_burst: bool,
 }
 
 impl Runtime {
@@ -50,7 +54,7 @@ impl Runtime {
     ) -> Outcome {
         let id = locked.map_or_else(new_transaction_id, |locked| locked.transaction.clone());
         let transaction =
-            Transaction { keys, update: Some(update), is_locked: locked.is_some(), only_read: Vec::new() };
+            Transaction { keys, update: Some(update), is_locked: locked.is_some(), ..Transaction::default() };
         self.request(partition, "", Access::Transact(id, transaction)).await
     }
 
@@ -70,6 +74,39 @@ impl Runtime {
                 Access::Transact(locked.transaction.clone(), Transaction { keys, ..Transaction::default() });
             let Outcome::Updated(_) = self.request(partition, "", lock).await else { return None };
         }
+        Some(locked)
+    }
+
+    /// Locks the keys of all partitions at once. None if a home refuses or is slow, or not all members support bursts.
+    ///
+    /// The caller must write all keys, because the homes drop their values otherwise.
+    pub(in crate::service) async fn lock_burst(
+        &self,
+        names: BTreeMap<u32, Vec<String>>,
+    ) -> Option<LockedKeys> {
+        if !names.keys().all(|partition| self.0.log.has_level(*partition, BURST_LEVEL)) {
+            return None;
+        }
+        let deadline = clock::now() + BURST_LOCK_TIME;
+        let mut locked = self.begin_transaction(names.keys().copied().collect());
+        locked.is_incomplete_burst = true;
+
+        let request = |(partition, keys)| {
+            let burst = Transaction { keys, burst: BurstStep::Lock.into(), ..Transaction::default() };
+            Request {
+                partition,
+                key: "",
+                access: Access::LockBurst(locked.transaction.clone(), burst, BURST_LOCK_TIME),
+            }
+        };
+        let outcomes = self.request_all(names.into_iter().map(request).collect()).await;
+
+        let is_granted =
+            |outcome: &Outcome| matches!(outcome, Outcome::Updated(answer) if !answer.is_empty());
+        if !outcomes.iter().all(is_granted) || clock::now() > deadline {
+            return None;
+        }
+        locked.is_incomplete_burst = false;
         Some(locked)
     }
 
@@ -95,7 +132,14 @@ impl Runtime {
         self.0.state().locked_at = Some(clock::now());
         let transaction = new_transaction_id();
         let renewals = tokio::spawn(self.clone().renew_locks(transaction.clone(), partitions.clone()));
-        LockedKeys { runtime: self.clone(), transaction, partitions, renewals, is_enforced: true }
+        LockedKeys {
+            runtime: self.clone(),
+            transaction,
+            partitions,
+            renewals,
+            is_enforced: true,
+            is_incomplete_burst: false,
+        }
     }
 
     async fn renew_locks(self, transaction: String, partitions: BTreeSet<u32>) {
@@ -126,7 +170,11 @@ impl Drop for LockedKeys {
         self.renewals.abort();
         self.runtime.step(|cache, now| {
             for partition in &self.partitions {
-                cache.unlock(now, *partition, &self.transaction);
+                if self.is_incomplete_burst {
+                    cache.cancel_burst(now, *partition, &self.transaction);
+                } else {
+                    cache.unlock(now, *partition, &self.transaction);
+                }
             }
         });
     }

@@ -136,7 +136,7 @@ impl Runtime {
 
         let margin = if has_script { SCRIPT_TIME } else { Duration::ZERO };
         let deadline = Instant::now() + job.times_out_at.saturating_sub(clock::now() + margin);
-        let is_pipeline = run.mode() == Mode::Pipeline;
+        let is_pipeline = matches!(run.mode(), Mode::Pipeline | Mode::Burst);
         let work = move || {
             for state in &mut states {
                 state.slot.build_structure();

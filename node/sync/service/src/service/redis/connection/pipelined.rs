@@ -12,7 +12,7 @@ use super::{Connection, REQUEST_COPIES};
 use crate::service::Service;
 use crate::service::redis::cache::{Attempt, Work, attempt, fetch_lines, full, is_interruption, skipped};
 use crate::service::redis::pipeline::{self, Class, GROUP_STEPS_MAX, Group};
-use crate::service::redis::run;
+use crate::service::redis::{burst, run};
 use crate::service::transit::SMALL_BYTES;
 
 /// How many lines are fetched together. The second number applies if there is no memory for the first.
@@ -48,13 +48,22 @@ impl Connection {
         Ok(())
     }
 
-    /// Each turn executes one or more groups from the front in the fastest way: as hits, as a run, or one group alone.
+    /// Sends a full pipeline. Its last writes stay, so that the few that may follow are still enough for a burst.
+    pub(super) async fn send_full_pipeline(&mut self, service: &Service) -> io::Result<()> {
+        let last_writes = self.pipeline.split_off_last_writes();
+        self.send_pipeline(service).await?;
+        self.pipeline = last_writes;
+        Ok(())
+    }
+
+    /// Each turn executes one or more groups from the front in the fastest way: as hits, as a burst, as a run, or one group alone.
     /// The lines for reads are fetched first, so that GETs become hits.
     async fn send_groups(&mut self, service: &Service, mut groups: Vec<Group>) -> io::Result<()> {
-        // All three are positions in `groups`.
+        // All four are positions in `groups`.
         let mut next = 0;
         let mut fetched_until = 0;
         let mut alone_until = 0;
+        let mut no_burst_until = 0;
 
         while next < groups.len() {
             let rest = &mut groups[next..];
@@ -66,6 +75,12 @@ impl Connection {
             if hits > 0 {
                 next += hits;
                 self.flush_if_due().await?;
+            } else if next >= no_burst_until && rest.len() >= burst::WRITES_MIN {
+                let length = rest.iter().take_while(|group| group.is_plain_write()).count();
+                no_burst_until = next + length.max(1);
+                if self.send_burst(service, &rest[..length]).await? {
+                    next += length;
+                }
             } else if next >= alone_until
                 && let Some((partition, length)) = self.choose_run(service, rest)
             {
@@ -94,6 +109,24 @@ impl Connection {
             }
         }
         count
+    }
+
+    /// False if the groups had no effect, and must go another way.
+    async fn send_burst(&mut self, service: &Service, groups: &[Group]) -> io::Result<bool> {
+        let before = self.share.bytes();
+        if self.session.is_interrupted || !self.share.try_hold(before + groups.len() * RUN_GROUP_BYTES) {
+            return Ok(false);
+        }
+
+        let writes: Vec<_> = groups.iter().flat_map(Group::writes).collect();
+        let sent = burst::send(service, &writes).await;
+        self.share.shrink_to(before);
+        let Some(sent) = sent else { return Ok(false) };
+
+        let replies = sent.unwrap_or_else(|error| vec![error; writes.len()]);
+        run::count_in_metrics(service, groups, &replies);
+        self.write_results(replies.into_iter().map(Sent::Done).collect()).await?;
+        Ok(true)
     }
 
     /// The partition and the number of the first groups, if they should go as a run now.

@@ -10,6 +10,7 @@
 //!    room. If one fails, the earlier ones stay, and the outcome is unknown.
 //!
 //! A `RENAME` or `MSETNX` over several partitions is replaced by its writes, after a trial has answered its questions.
+//! A transaction of many plain writes is first tried as a [`burst`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -21,6 +22,7 @@ use quartet_redis::{Reply, multi_key};
 
 use super::{Destination, Item, Transaction, too_large};
 use crate::service::cache::LockedKeys;
+use crate::service::redis::burst::{self, Write};
 use crate::service::redis::cache::{Attempt, Work, attempt, failure, full, unavailable};
 use crate::service::transit::{SMALL_BYTES, with_margin};
 
@@ -52,6 +54,10 @@ impl Transaction<'_> {
             return self.send(&[Part { partition, items }], Mode::Checked, None).await.map(drop);
         }
 
+        if let Some(replies) = self.send_as_burst(&items).await {
+            return self.keep(&items, replies?).await.map_err(|_| Reply::unknown());
+        }
+
         let locked = self.lock_and_try(names, &items).await?;
 
         let mut has_effect = false;
@@ -75,6 +81,16 @@ impl Transaction<'_> {
                 }
             }
         }
+    }
+
+    /// See [`burst::send`].
+    async fn send_as_burst(&self, items: &[Item]) -> Option<Result<Vec<Reply>, Reply>> {
+        let mut writes = Vec::new();
+        for Item { action: Action { keys, step, .. }, .. } in items {
+            let key = self.key(*keys.first().filter(|_| burst::is_plain(step))?);
+            writes.push(Write { name: &key.name, partition: key.partition, step });
+        }
+        burst::send(self.service, &writes).await
     }
 
     /// Steps 1 and 2. They wait for memory only without the locks, because the requests that have it may wait for these keys.
