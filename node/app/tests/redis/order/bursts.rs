@@ -121,6 +121,8 @@ async fn long_pipelines_keep_their_order_through_restarts_and_crashes_and_restar
     load.may_lose.store(true, Ordering::SeqCst);
     for crash in 0..sized(3, 30) {
         cluster.kill(crash % MEMBERS);
+        let size = Client::new(&cluster, crash + 1).ask("DBSIZE");
+        assert!(size.starts_with(':') || size.starts_with("-TRYAGAIN"), "{size}");
         load.makes_progress(&threads).await;
         cluster.start_member(crash % MEMBERS);
         cluster.all_ready().await;

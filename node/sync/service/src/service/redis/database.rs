@@ -181,7 +181,9 @@ async fn page(service: &Service, scan: &Scan, cursor: &mut u64) -> Result<Page, 
 
     let program = Program { scan: Some(Scan { from, ..scan.clone() }), ..Program::default() };
     // No key has the empty name.
-    let answer = update(service, u32::try_from(partition).ok(), "", program).await?;
+    let answer = update(service, u32::try_from(partition).ok(), "", program).await;
+    // A listing changes nothing, so its outcome is never in doubt.
+    let answer = answer.map_err(|error| if error == Reply::unknown() { unavailable() } else { error })?;
     let page = Page::decode(answer).map_err(|_| unavailable())?;
 
     *cursor = match page.next {
