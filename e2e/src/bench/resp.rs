@@ -1,9 +1,8 @@
-//! A minimal client of the Redis protocol, which only checks that no reply is an error.
+//! A minimal client of the Redis protocol, which fails if a reply is an error.
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use super::http::Connection;
 
@@ -23,12 +22,20 @@ impl Redis {
 
     /// Sends one command, which may be longer than a line of a pipeline.
     pub(super) async fn command(&mut self, words: &[&str]) -> Result<()> {
-        let mut request = format!("*{}\r\n", words.len());
-        for word in words {
-            write!(request, "${}\r\n{word}\r\n", word.len())?;
-        }
-        self.0.write(&[request.as_bytes()]).await?;
+        self.0.write(&[encode(words).as_bytes()]).await?;
         self.read_replies(1).await
+    }
+
+    /// Sends one command, and returns the string that is its reply.
+    pub(super) async fn text(&mut self, words: &[&str]) -> Result<String> {
+        self.0.write(&[encode(words).as_bytes()]).await?;
+        let line = self.0.line().await?;
+        let length: usize =
+            line.strip_prefix('$').with_context(|| format!("the reply is {line}"))?.parse()?;
+
+        let text = String::from_utf8(self.0.read(length).await?)?;
+        self.0.line().await?;
+        Ok(text)
     }
 
     async fn read_replies(&mut self, mut unread: usize) -> Result<()> {
@@ -44,4 +51,13 @@ impl Redis {
         }
         Ok(())
     }
+}
+
+/// A command as client libraries send it.
+pub(super) fn encode(words: &[&str]) -> String {
+    let mut request = format!("*{}\r\n", words.len());
+    for word in words {
+        request.extend(["$", word.len().to_string().as_str(), "\r\n", *word, "\r\n"]);
+    }
+    request
 }

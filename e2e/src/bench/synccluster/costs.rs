@@ -1,7 +1,8 @@
-//! What one client of the cache waits for: commands on small and large collections, pipelines between zones, and many keys.
+//! What commands of the cache cost: reads, commands on small and large collections, pipelines between zones, and many keys.
 //!
-//! Redis syncs every write here. With one partition, the client's member is not the leader.
+//! Redis syncs every write in the tables that have durable keys. With one partition, the client's member is not the leader.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,20 @@ use serde_json::{Value, json};
 use super::super::rates::{median, rounded};
 use super::super::resp::Redis;
 use super::super::{data, settings};
-use super::many_keys;
 use super::members::{Members, Program, System};
+use super::{many_keys, reads, set_pipelines};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const SYSTEMS: [System; 3] = [System::Quartet, System::OnePartition, System::SyncingRedis];
+const SYSTEMS: [System; 4] = [System::Quartet, System::OnePartition, System::Redis, System::SyncingRedis];
+const TABLES: [(&str, &[System]); 5] = [
+    ("reads", &[System::Quartet, System::Redis]),
+    // With several partitions, its keys would have different homes.
+    ("collections", &[System::OnePartition, System::SyncingRedis]),
+    ("pipelines", &[System::Quartet, System::OnePartition, System::SyncingRedis]),
+    ("set-pipelines", &[System::Quartet, System::Redis]),
+    ("many-keys", &[System::Quartet, System::OnePartition, System::SyncingRedis]),
+];
 
 const SIZES: [usize; 2] = [100, 100_000];
 const FILLED_AT_ONCE: usize = 100;
@@ -30,7 +39,7 @@ const PIPELINE_ROUNDS: usize = 3;
 const DELAY: Duration = Duration::from_micros(500);
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
-    let tables = settings::selected(settings::TABLES, &["collections", "pipelines", "many-keys"])?;
+    let tables = settings::selected(settings::TABLES, &TABLES.map(|(name, _)| name))?;
     let systems = settings::selected(settings::SYSTEMS, &SYSTEMS.map(System::name))?;
     let mut programs = Vec::new();
     for system in SYSTEMS.into_iter().filter(|system| systems.contains(&system.name())) {
@@ -38,15 +47,20 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
     }
 
     let mut result = json!({});
-    for table in tables {
+    for (table, compared) in TABLES.into_iter().filter(|(name, _)| tables.contains(name)) {
         let mut rows = Vec::new();
-        for program in &programs {
+        for program in programs.iter().filter(|program| compared.contains(&program.system)) {
             let folder = data(paths).join(table).join(program.system.name());
-            let mut row = match (table, program.system) {
-                // Its keys would have different homes.
-                ("collections", System::Quartet) => continue,
-                ("collections", _) => collections(program, &folder).await?,
-                ("many-keys", _) => {
+            let mut row = match table {
+                "reads" => Box::pin(reads::measure(program, &folder, progress)).await?,
+                "collections" => collections(program, &folder).await?,
+                "set-pipelines" => {
+                    let program = Program { cache: set_pipelines::OPTIONS, ..program.clone() };
+                    let mut link = Link::default();
+                    let (_members, address) = start_distant(&program, &folder, &mut link).await?;
+                    set_pipelines::measure(program.system.name(), address, progress)?
+                }
+                "many-keys" => {
                     let tools = System::Redis.program(paths, progress).await?.path.with_file_name("");
                     many_keys::measure(program, &tools, &folder).await?
                 }
@@ -110,17 +124,24 @@ async fn time_command(client: &mut Redis, name: &str, key: &str, element: usize)
     time_ms(client, &[format!("{name} {key} {element} {element}")]).await
 }
 
-async fn pipelines(program: &Program, folder: &Path) -> Result<Value> {
-    let mut link = Link::default();
-    let members = Members::start_behind(program.system.members(), program, folder, Some(&mut link)).await?;
+/// The link delays the messages between the members of Quartet, or between Redis and its clients. Returns the clients' address.
+async fn start_distant(program: &Program, folder: &Path, link: &mut Link) -> Result<(Members, SocketAddr)> {
+    let members = Members::start_behind(program.system.members(), program, folder, Some(&mut *link)).await?;
     let mut address = members.redis_address().await?;
-    if program.system == System::SyncingRedis {
+    if matches!(program.system, System::Redis | System::SyncingRedis) {
         address = link.to(address).await;
     }
     link.set_delay(DELAY);
-    let mut client = Redis::open(address).await?;
+
     // It waits until a new cluster has turned on all its features.
-    client.pipeline(&["INCR started".to_owned()]).await?;
+    Redis::open(address).await?.command(&["INCR", "started"]).await?;
+    Ok((members, address))
+}
+
+async fn pipelines(program: &Program, folder: &Path) -> Result<Value> {
+    let mut link = Link::default();
+    let (_members, address) = start_distant(program, folder, &mut link).await?;
+    let mut client = Redis::open(address).await?;
 
     let mut row = json!({});
     for (name, length, command) in [

@@ -4,13 +4,16 @@ pub(super) mod backlog;
 mod clients;
 pub(super) mod costs;
 mod etcd;
+mod exchange;
 mod failover;
 mod jetstream;
 mod many_keys;
 mod members;
 pub(super) mod peers;
+mod reads;
 mod redis;
 mod script;
+mod set_pipelines;
 mod side;
 
 use std::path::Path;

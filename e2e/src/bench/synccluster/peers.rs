@@ -24,8 +24,6 @@ const ROUNDS: usize = 3;
 const TIMED: Length = Length::Time(Duration::from_secs(2));
 /// In batches, and a multiple of each number of clients.
 const BACKLOG: Length = Length::Operations(512);
-/// A fixed number, so that all systems have the same share of first reads: a tenth.
-const READS: Length = Length::Operations(1_000_000);
 
 struct Table {
     name: &'static str,
@@ -46,7 +44,7 @@ const fn table(
     Table { name, unit, work, length, systems }
 }
 
-const TABLES: [Table; 14] = [
+const TABLES: [Table; 13] = [
     table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
     table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
     table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
@@ -55,7 +53,6 @@ const TABLES: [Table; 14] = [
     table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetTls, Redis]),
     table("get-new", "hit", Work::Redis(Test::GetNew, 1), TIMED, &[Quartet, Redis]),
     table("get-16", "hit", Work::Redis(Test::Get, 16), TIMED, &[Quartet, QuartetTls, Redis]),
-    table("get-new-16", "hit", Work::Redis(Test::GetNew, 16), READS, &[Quartet, Redis]),
     table("set", "write", Work::Redis(Test::Set, 1), TIMED, &[Quartet, Redis]),
     table("set-16", "write", Work::Redis(Test::Set, 16), TIMED, &[Quartet, OnePartition, Redis]),
     table("incr-durable", "write", Work::Redis(Test::Incr, 1), TIMED, &[Quartet, Redis]),
@@ -120,10 +117,9 @@ impl Table {
                 sides.push(Side::new("etcd put if absent", members, Work::PutIfAbsent, tool));
             }
         }
-        let clients: &[_] = match (self.work, self.length) {
-            (Work::HandOver, _) => &[2, 64],
-            (Work::Redis(..), Length::Operations(_)) => &[50],
-            (Work::Redis(..) | Work::Script(_), _) => &[1, 50],
+        let clients: &[_] = match self.work {
+            Work::HandOver => &[2, 64],
+            Work::Redis(..) | Work::Script(_) => &[1, 50],
             _ => &[1, 64],
         };
         let plan = Plan { operation: self.unit, clients, rounds: ROUNDS, length: self.length };

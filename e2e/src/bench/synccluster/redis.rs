@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::super::rates::{Length, Run};
+use super::super::rates::Run;
 use super::clients::BODY_BYTES;
 use super::members::Members;
 use crate::command::Command;
@@ -34,7 +34,7 @@ pub(super) async fn measure(
     test: Test,
     clients: usize,
     pipeline: usize,
-    length: Length,
+    duration: Duration,
 ) -> Result<Run> {
     let options = members.redis_options().await?;
     let tool = |name: &str| Command::new(tools.join(name)).args(&options);
@@ -60,13 +60,8 @@ pub(super) async fn measure(
         Test::Incr => "incr".into(),
     };
     let (work, batch) = (format!("-P {pipeline} -t {chosen}"), f64::from(u32::try_from(clients * pipeline)?));
-    let requests = match length {
-        Length::Operations(requests) => f64::from(u32::try_from(requests)?),
-        Length::Time(duration) => {
-            let first = benchmark(tools, members, clients, batch * 30.0 + 1000.0, &work).await?;
-            batches_in(duration, &first) * batch
-        }
-    };
+    let first = benchmark(tools, members, clients, batch * 30.0 + 1000.0, &work).await?;
+    let requests = batches_in(duration, &first) * batch;
     let run = benchmark(tools, members, clients, requests, &work).await?;
     // The tool does not tell hits from misses.
     ensure!(test == Test::Incr || has_all_keys().await?, "not all of the {KEYS} keys exist");

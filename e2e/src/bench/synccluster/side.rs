@@ -87,8 +87,8 @@ impl rates::Peer for Side<'_> {
                     (0..clients).map(|_| members[self.next_turn() % members.len()]).collect();
                 etcd::measure(self.members, self.tool, work, &endpoints, duration).await
             }
-            (Work::Redis(test, pipeline), _) => {
-                redis::measure(self.tool, self.members, test, clients, pipeline, length).await
+            (Work::Redis(test, pipeline), Length::Time(duration)) => {
+                redis::measure(self.tool, self.members, test, clients, pipeline, duration).await
             }
             (Work::Script(keys), Length::Time(duration)) => {
                 script::measure(self.tool, self.members, keys, clients, duration).await
@@ -104,7 +104,9 @@ impl rates::Peer for Side<'_> {
                 self.wait_empty().await?;
                 run.of_items(batch)
             }
-            (Work::Script(_) | Work::Consume(_), _) => bail!("{:?} cannot run for {length:?}", self.work),
+            (Work::Redis(..) | Work::Script(_) | Work::Consume(_), _) => {
+                bail!("{:?} cannot run for {length:?}", self.work)
+            }
             _ => rates::run(self, clients, length).await,
         }
     }

@@ -116,7 +116,8 @@ impl DistantBucket {
 /// Returns the name of the backup, before it is verified.
 pub(crate) async fn back_up(member: &MemberClient, target: &Target) -> String {
     let name = bucket::start_backup(member, target).await;
-    let ended = finally("the backup ends", async || member.backups().await.ok()?.ended).await;
+    let ended = async || member.backups().await.ok()?.ended.filter(|ended| ended.name == name);
+    let ended = finally("the backup ends", ended).await;
     assert_eq!(ended.error, None);
     name
 }
