@@ -173,7 +173,7 @@ fn a_snapshot_of_version_1_can_be_restored() {
     partition.restore(version_1.clone().into()).unwrap();
     assert_eq!(partition.snapshot().joined(), version_1);
     assert!(
-        partition.restore(vec![8, 6].into()).unwrap_err().to_string().contains("version 6 is not supported")
+        partition.restore(vec![8, 7].into()).unwrap_err().to_string().contains("version 7 is not supported")
     );
 }
 
