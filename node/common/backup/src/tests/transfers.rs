@@ -47,7 +47,9 @@ async fn as_many_pieces_are_under_way_as_the_budget_allows() {
 async fn transfers_at_once_share_the_budget_and_return_it_also_after_failures() {
     for seed in 0..60 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (shared, pieces, fails) = (random.usize(..8), random.usize(1..30), random.bool());
+        let shared = random.usize(..8);
+        let pieces = random.usize(1..30);
+        let fails = random.bool();
         let (bucket, prefix) = DistantBucket::new(budget(shared));
         let written = data(pieces);
         let old = back_up(&prefix, 1, &written).await;
@@ -155,7 +157,8 @@ async fn pieces_of_8_mib_are_requested_at_32_mib_a_second() {
     bucket.requests().delays.insert(1, 520);
     bucket.requests().begun.clear();
 
-    let (paced, began) = (prefix.paced(), Instant::now());
+    let paced = prefix.paced();
+    let began = Instant::now();
     let download = |_| {
         let paced = paced.clone();
         Download::new(8 << 20, async move { paced.get_sized("1", 8 << 20).await })
