@@ -1,14 +1,17 @@
-//! Several appliers share their syncs, and keep the members equal.
+//! Several appliers share their syncs, keep the members equal, and do not stay deadlocked.
 
 use futures::future::join_all;
 use mysql_async::prelude::Queryable;
+use quartet_client::galera::MemberState;
 use quartet_security::Mode;
-use quartet_test_support::{random, sized};
+use quartet_test_support::{random, sized, until_true, within};
 
-use super::member::{Cluster, Shape, Spec};
+use super::member::{Cluster, START_TIMEOUT, Shape, Spec};
 use super::{OLD, checksums};
 
 const CLIENTS: u32 = 16;
+/// With this method, member 0 keeps its clients while it is the donor of a restarted member 1.
+const SHAPE: Shape = Shape { members: 2, sst: "mariabackup", tls: Mode::Off };
 const SPEC: Spec = Spec {
     init_sql: "CREATE TABLE plain (id INT PRIMARY KEY); CREATE TABLE keyless (n INT); \
         CREATE TABLE parent (id INT PRIMARY KEY, name INT UNIQUE); \
@@ -34,16 +37,15 @@ const INTERRUPTED: u16 = 1317;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn appliers_share_syncs_and_keep_the_order_of_dependent_writes() {
-    let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    let mut cluster = Cluster::new(SHAPE, &SPEC).await;
     cluster.archives = true;
     cluster.start_all().await;
 
     // The wait stands for a slow sync, during which further commits can join.
     cluster.rows(1, "SET GLOBAL binlog_commit_wait_count = 8, GLOBAL binlog_commit_wait_usec = 200000").await;
-    let syncs = async || -> u32 {
-        let query = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'BINLOG_GROUP_COMMITS'";
+    let syncs = async || {
         cluster.rows(1, "SELECT COUNT(*) FROM shop.plain").await;
-        cluster.rows(1, query).await.concat().parse().unwrap()
+        status(&cluster, 1, "BINLOG_GROUP_COMMITS").await
     };
     let before = syncs().await;
     let inserts =
@@ -51,7 +53,7 @@ async fn appliers_share_syncs_and_keep_the_order_of_dependent_writes() {
     join_all((0..CLIENTS).map(|client| run(&cluster, inserts(client)))).await;
     let shared = syncs().await - before;
     println!("{shared} syncs for {} commits", CLIENTS * 20);
-    assert!(3 * shared <= CLIENTS * 20);
+    assert!(3 * shared <= u64::from(CLIENTS) * 20);
 
     cluster.rows(1, "SET GLOBAL binlog_commit_wait_usec = 2000").await;
     let mut random = random();
@@ -63,6 +65,8 @@ async fn appliers_share_syncs_and_keep_the_order_of_dependent_writes() {
     let scripts: Vec<_> = (0..CLIENTS).map(|_| (0..sized(150, 3000)).map(&mut write).collect()).collect();
     join_all(scripts.into_iter().map(|script| run(&cluster, script))).await;
 
+    await_catch_up(&cluster).await;
+    println!("{} deadlocks of appliers", deadlocks(&cluster));
     let mut tables = Vec::new();
     for member in 0..2 {
         assert_eq!(cluster.rows(member, "SELECT COUNT(*) FROM shop.plain").await, ["320"]);
@@ -71,6 +75,70 @@ async fn appliers_share_syncs_and_keep_the_order_of_dependent_writes() {
     }
     assert_eq!(tables[0], tables[1]);
     assert_eq!(cluster.expulsions(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deadlocked_appliers_cost_one_restart_while_the_other_member_serves() {
+    const APPLIERS: &str = "SELECT @@wsrep_slave_threads";
+    let mut cluster = Cluster::new(SHAPE, &SPEC).await;
+    cluster.start_all().await;
+    let connect = async || cluster.connect(0, "app", SPEC.password).await.unwrap();
+    let (mut holder, mut mover) = (connect().await, connect().await);
+    holder.query_drop("INSERT INTO parent VALUES (1, 1), (2, 2)").await.unwrap();
+    holder.query_drop("INSERT INTO child VALUES (1, 1)").await.unwrap();
+    assert_eq!(cluster.rows(1, "SELECT parent FROM shop.child").await, ["1"]);
+    let appliers = cluster.rows(1, APPLIERS).await;
+
+    // Member 1 begins both transactions at once, and the inserts delay the earlier one.
+    let mut pause = cluster.connect_as_manager(1).await;
+    pause.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+    mover.query_drop("BEGIN").await.unwrap();
+    mover.query_drop("INSERT INTO plain SELECT seq FROM seq_1_to_100000").await.unwrap();
+
+    // Because the child's update waits for its old parent, it does not send that parent's key.
+    holder.query_drop("BEGIN").await.unwrap();
+    holder.query_drop("SELECT id FROM parent WHERE id = 1 FOR UPDATE").await.unwrap();
+    let release = async {
+        let waits = async || status(&cluster, 0, "INNODB_ROW_LOCK_CURRENT_WAITS").await == 1;
+        until_true("the update waits", waits).await;
+        holder.query_drop("ROLLBACK").await.unwrap();
+    };
+    tokio::join!(mover.query_drop("UPDATE child SET parent = 2 WHERE id = 1"), release).0.unwrap();
+    mover.query_drop("COMMIT").await.unwrap();
+    mover.query_drop("DELETE FROM parent WHERE id = 1").await.unwrap();
+    pause.query_drop("UNLOCK TABLES").await.unwrap();
+
+    // Flow control would stop these for good. None of them may fail.
+    for row in 1..=500 {
+        mover.query_drop(format!("INSERT INTO plain VALUES (-{row})")).await.unwrap();
+    }
+
+    await_catch_up(&cluster).await;
+    assert_eq!(deadlocks(&cluster), 1);
+    assert_eq!(cluster.rows(1, "SELECT parent FROM shop.child").await, ["2"]);
+    assert_eq!(cluster.rows(1, "SELECT COUNT(*) FROM shop.plain").await, ["100500"]);
+    until_true("all appliers run again", async || cluster.rows(1, APPLIERS).await == appliers).await;
+    cluster.assert_no_needless_copy();
+}
+
+/// Member 1 may be restarted on its way.
+async fn await_catch_up(cluster: &Cluster) {
+    let last = status(cluster, 0, "WSREP_LAST_COMMITTED").await;
+    let has_caught_up = async || {
+        let report = cluster.report(1).await.filter(|report| report.state == MemberState::Synced)?;
+        report.position.filter(|position| position.seqno >= last)
+    };
+    within(START_TIMEOUT, has_caught_up).await.expect("member 1 does not catch up");
+}
+
+async fn status(cluster: &Cluster, member: usize, name: &str) -> u64 {
+    let query =
+        format!("SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = '{name}'");
+    cluster.rows(member, &query).await.concat().parse().unwrap()
+}
+
+fn deadlocks(cluster: &Cluster) -> usize {
+    cluster.log(1).matches("the appliers wait for each other").count()
 }
 
 async fn run(cluster: &Cluster, statements: Vec<String>) {

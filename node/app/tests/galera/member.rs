@@ -29,7 +29,7 @@ use crate::transfers::family;
 /// The line of the log also has the cause.
 pub(super) const REPLACED_BY_COPY: &str = "replacing the data with a full copy";
 /// A start can include a state transfer and the loading of time zones.
-const START_TIMEOUT: Duration = Duration::from_mins(5);
+pub(super) const START_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {

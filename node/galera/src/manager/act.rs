@@ -118,8 +118,8 @@ impl Manager {
             (Arc::clone(&self.volume), self.children.clone(), Arc::clone(&self.options));
         let (inputs, client) = (self.inputs.borrow().clone(), self.client.clone());
         let history = self.peers.now().iter().find_map(|peer| Some(peer.primary()?.position?.cluster));
+        let mut more = Vec::from_iter(self.deadlock.argument());
         self.spawn_step(async move {
-            let mut more = Vec::new();
             if let Start::Join(join) = &mut start {
                 let names = step::donor_names(&inputs, &join.donors);
                 let names = if only_named_donors { names.trim_end_matches(',') } else { &names };

@@ -27,6 +27,7 @@ impl Manager {
         self.check_tables(now);
         self.guard_space(now);
         self.watch_progress(now);
+        self.watch_appliers(now);
         self.update_journal(now);
         let Some(running) = self.state.running_mut() else { return };
         running.update(now);
@@ -37,7 +38,9 @@ impl Manager {
             // For the next manager, in case this one stops first. If this fails, this manager still knows it.
             tokio::task::spawn_blocking(move || volume.note_expelled());
         }
-        if running.fails_to_stop(now) {
+        // Deadlocked appliers never end, so such a server has nothing to finish once it has left its group.
+        let is_stuck = self.deadlock.was_found_in(self.run) && !running.server.is_accepted();
+        if is_stuck || running.fails_to_stop(now) {
             // That does not damage its data.
             running.server.kill();
         }

@@ -3,6 +3,7 @@
 
 mod act;
 mod activity;
+mod deadlock;
 mod drain;
 mod evictions;
 #[cfg(test)]
@@ -56,10 +57,12 @@ use crate::peers::Peers;
 use crate::peers::requests::PeerClient;
 use crate::proxies::Proxies;
 use crate::server::installed::Installed;
+use crate::server::sql::SqlError;
 use crate::server::upgrade::UpgradeError;
 use crate::server::votes::Votes;
 use crate::server::{Children, Ended};
 use crate::volume::{Identity, Volume, VolumeError};
+use deadlock::Deadlock;
 use drain::Draining;
 use last_component::LastComponent;
 use rolling_restart::RollingRestart;
@@ -109,6 +112,9 @@ enum Event {
     ReadOnlySet(Result<bool, String>),
     /// What the processes of this run have done.
     Sampled(Uuid, std::io::Result<progress::Sample>),
+    /// The number of appliers of this run, if they are deadlocked at this position.
+    AppliersChecked(Uuid, Option<Position>, Result<Option<u32>, SqlError>),
+    AppliersRestored(Result<(), SqlError>),
 }
 
 /// The meaning of Galera's inconsistency mark on the data, depending on how the last server ended.
@@ -165,6 +171,7 @@ pub struct Manager {
     /// Since when the donor has been asked to move its clients to other members.
     donor_asked: Option<Instant>,
     draining: Draining,
+    deadlock: Deadlock,
     progress: progress::Progress,
     recording: journal::Recording,
     rounds: Rounds,
@@ -235,6 +242,7 @@ impl Manager {
             waiting: Waiting::Nothing,
             donor_asked: None,
             draining: Draining::default(),
+            deadlock: Deadlock::default(),
             progress: progress::Progress::default(),
             recording: journal::Recording::new(),
             rounds: Rounds::default(),
@@ -309,6 +317,8 @@ impl Manager {
             Event::ResyncFinished(result) => self.resync_finished(result),
             Event::ReadOnlySet(result) => self.read_only_set(result),
             Event::Sampled(run, sample) => self.sampled(Instant::now(), run, sample),
+            Event::AppliersChecked(run, position, found) => self.appliers_checked(run, position, found),
+            Event::AppliersRestored(result) => self.appliers_restored(result),
         }
     }
 

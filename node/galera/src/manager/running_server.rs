@@ -287,6 +287,10 @@ impl RunningServer {
         self.status(Status::requests_flow_control) == Some(true)
     }
 
+    pub(super) fn has_row_lock_waits(&self) -> bool {
+        self.status(Status::has_row_lock_waits) == Some(true)
+    }
+
     pub(super) fn flow_control(&self) -> galera::FlowControl {
         self.flow_control.last_minute()
     }

@@ -19,8 +19,8 @@ pub struct Status {
     pub lost_majority: bool,
 }
 
-pub const QUERY: &str =
-    "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'wsrep\\_%' OR Variable_name = 'Threads_connected'";
+pub const QUERY: &str = "SHOW GLOBAL STATUS WHERE Variable_name LIKE 'wsrep\\_%' \
+    OR Variable_name IN ('Threads_connected', 'Innodb_row_lock_current_waits')";
 
 impl Status {
     pub fn new(rows: impl IntoIterator<Item = (String, String)>) -> Self {
@@ -51,6 +51,11 @@ impl Status {
     /// until it has applied what it missed, which may take minutes.
     pub fn is_outside(&self) -> bool {
         !self.is_primary() && self.number("local_state") != Some(1)
+    }
+
+    /// A client or an applier waits for the lock on a row.
+    pub(crate) fn has_row_lock_waits(&self) -> bool {
+        self.number::<u64>("Innodb_row_lock_current_waits") > Some(0)
     }
 
     /// The provider has left the group. Only a restart of the server brings it back.
