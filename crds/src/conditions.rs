@@ -208,7 +208,8 @@ words! {
         Restoring: "The cluster is being created from a backup, or a standby is being promoted.",
         RestoreFailed: "The backup cannot be found, read or used. The members try again, and serve no clients."
             => "See [When a restore fails](backups.md#when-a-restore-fails).",
-        MemberBlocked: "A member does not take part: its data is damaged, or its MariaDB keeps failing."
+        MemberBlocked: "A member does not take part: its data is damaged, its MariaDB keeps failing, its pod's first \
+            address is an IPv6 address, or `manager/shards.json` on its volume is invalid."
             => "See [A member's data is damaged](operations.md#a-members-data-is-damaged).",
         MemberEmpty: "A member lost its data and cannot rejoin until a majority of the other members is available."
             => "Bring the other members back.",
