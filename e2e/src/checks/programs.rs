@@ -14,6 +14,8 @@ use crate::paths::Paths;
 
 /// The tools that tests with servers call.
 pub(super) const TOOLS: &[tools::Need] = &[tools::Need::Only("helm")];
+/// Tells the tests which `quartet-node` to start.
+pub(super) const NODE_VARIABLE: &str = "CARGO_BIN_EXE_quartet-node";
 
 pub(super) struct TestProgram {
     path: PathBuf,
@@ -22,6 +24,8 @@ pub(super) struct TestProgram {
     pub(super) target: String,
     /// Whether `cargo test` runs it.
     pub(super) is_unit: bool,
+    /// The `quartet-node` that its tests start. None for the one that cargo has built with it.
+    node: Option<PathBuf>,
     tests: Vec<String>,
 }
 
@@ -30,7 +34,10 @@ impl TestProgram {
     pub(super) fn command(&self, tests: &[String]) -> Result<Command> {
         let program = Command::new(&self.path).dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
         // Only the end of the log is shown, and a backtrace would push the message out of it.
-        let program = program.arg("--exact").args(tests).env("RUST_BACKTRACE", "0");
+        let mut program = program.arg("--exact").args(tests).env("RUST_BACKTRACE", "0");
+        if let Some(node) = &self.node {
+            program = program.env(NODE_VARIABLE, node);
+        }
         Ok(program.without_leftovers()?.deadline(DEADLINE))
     }
 
@@ -42,7 +49,14 @@ impl TestProgram {
     #[cfg(test)]
     pub(super) fn listing(target: &str, tests: &[&str]) -> Self {
         let tests = tests.iter().map(ToString::to_string).collect();
-        Self { path: target.into(), package: "app".into(), target: target.into(), is_unit: false, tests }
+        Self {
+            path: target.into(),
+            package: "app".into(),
+            target: target.into(),
+            is_unit: false,
+            node: None,
+            tests,
+        }
     }
 }
 
@@ -73,7 +87,9 @@ pub(super) async fn build(checks: Checks<'_>, chosen: &[&Group], is_long: bool) 
     if !selection.is_empty() {
         install_servers(checks).await?;
         let built = compile(checks.paths, &selection, is_long).await?;
-        programs.extend(built.into_iter().filter(|program| !program.is_unit));
+        let node = rust::node_for_tests(checks.paths).await?;
+        let with_node = |program| TestProgram { node: Some(node.clone()), ..program };
+        programs.extend(built.into_iter().filter(|program| !program.is_unit).map(with_node));
     }
     Ok(programs)
 }
@@ -113,6 +129,7 @@ fn test_programs(messages: &str) -> Vec<TestProgram> {
             package: Path::new(message["manifest_path"].as_str()?).parent()?.to_owned(),
             target: message["target"]["name"].as_str()?.to_owned(),
             is_unit: message["target"]["test"] == true,
+            node: None,
             tests: Vec::new(),
         })
     };

@@ -56,7 +56,7 @@ async fn run(
 
             let mut command = program.command(&tests)?;
             if let Some(node) = node {
-                command = command.env("CARGO_BIN_EXE_quartet-node", node);
+                command = command.env(programs::NODE_VARIABLE, node);
             }
             // The exit code only repeats what the log says.
             let _ = command.with_progress(&log).await;

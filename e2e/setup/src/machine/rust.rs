@@ -17,6 +17,8 @@ const TARGET: &str = "x86_64-unknown-linux-musl";
 pub const DEV: &str = "dev";
 /// Cargo profile for the long tests, which have large data and time limits.
 pub const QUICK: &str = "quick";
+/// Cargo profile for the `quartet-node` of the tests with servers.
+const SERVERS: &str = "servers";
 /// Cargo profile for benchmarks and registries.
 pub const RELEASE: &str = "release";
 
@@ -60,7 +62,7 @@ fn take_over(target: &Path, checkout: &Path, own: &Range<Option<SystemTime>>) ->
     if stamp::matches(&owner, &checkout) || (!owner.exists() && target.starts_with(&*checkout)) {
         return stamp::write(&owner, &checkout);
     }
-    for profile in ["debug", QUICK, RELEASE]
+    for profile in ["debug", SERVERS, QUICK, RELEASE]
         .into_iter()
         .flat_map(|profile| [profile.to_owned(), format!("{TARGET}/{profile}")])
     {
@@ -113,6 +115,14 @@ pub async fn installed_node(paths: &Paths) -> Result<PathBuf> {
     let cargo = cargo(paths).args(["build", "--release", "-p", "quartet-node"]);
     cargo.with_progress(&paths.logs().join("binaries.log")).await?;
     Ok(paths.cargo_target().join(RELEASE).join("quartet-node"))
+}
+
+/// Builds `quartet-node` for the tests with servers, and returns its path.
+pub async fn node_for_tests(paths: &Paths) -> Result<PathBuf> {
+    let cargo =
+        cargo(paths).args(["build", "--profile", SERVERS, "-p", "quartet-node", "--bin", "quartet-node"]);
+    cargo.with_progress(&paths.logs().join("check-programs.log")).await?;
+    Ok(paths.cargo_target().join(SERVERS).join("quartet-node"))
 }
 
 /// Builds all programs and returns the path of `quartet-node`.
