@@ -123,10 +123,19 @@ async fn lose_leader<F>(
 
 async fn finish(loaded: Loaded) -> Result<()> {
     let Loaded { cluster, load, held_locks } = loaded;
-    load.stop().await?.all_answered(&["503", "504", "unreachable", "no response"])?;
-    for (ordinal, bytes) in cluster.resident_bytes().await? {
+
+    // A start reads two whole segments of the log, and the allocator keeps those 128 MiB for a second.
+    let members = until("no member has grown", SOON, async || {
+        let members = cluster.resident_bytes().await?;
+        for (ordinal, bytes) in &members {
+            ensure!(*bytes <= MEMORY_MAX, "member {ordinal} has {} MiB", bytes >> 20);
+        }
+        Ok(members)
+    });
+    for (ordinal, bytes) in members.await? {
         println!("    member {ordinal} has {} MiB", bytes >> 20);
-        ensure!(bytes <= MEMORY_MAX, "member {ordinal} has grown to {} MiB", bytes >> 20);
     }
+
+    load.stop().await?.all_answered(&["503", "504", "unreachable", "no response"])?;
     held_locks.check(&cluster).await
 }
