@@ -159,6 +159,7 @@ fn receive(source: &Source, login: &str, slot: &str) -> Sink {
     command
         .args([
             "--start",
+            "--verbose",
             "--status-interval=1",
             "--fsync-interval=1",
             "--slot",
@@ -169,6 +170,7 @@ fn receive(source: &Source, login: &str, slot: &str) -> Sink {
         ])
         .arg(&file);
     let mut process = Process::logged(command, folder.join(format!("log-{slot}")));
-    process.start();
+    // It repeats every connection except its first one, so no fault may come before that.
+    assert!(process.start_until("starting log streaming"), "{}", process.output());
     Sink::File(Box::new(process), file)
 }
