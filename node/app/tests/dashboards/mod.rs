@@ -48,6 +48,8 @@ impl Dashboard {
         Self::open(kind, &names.zip(cluster.addresses()).collect::<Vec<_>>()).await
     }
 
+    /// The histogram of an operation appears with its first request, and `rate()` misses what its first scrape shows. A
+    /// quick load can end between two scrapes, so send one of its requests before this call too.
     pub(crate) async fn begin_load(&mut self) {
         self.load_began = Timestamp::now();
         self.prometheus.scraped_after(self.load_began).await;

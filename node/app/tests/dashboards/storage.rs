@@ -10,15 +10,16 @@ async fn it_shows_the_load() {
     let mut dashboard = Dashboard::of_cluster("storagecluster", &cluster).await;
     dashboard.shows_no_load("Requests", "requests").await;
 
+    let http = quartet_client::http().build().unwrap();
+    let unsigned = async || http.get(format!("http://{}/", loopback(cluster.s3[0]))).send().await.unwrap();
+    unsigned().await;
     dashboard.begin_load().await;
     let mut keys = Vec::new();
     for member in 0..4 {
         keys.push(cluster.storage(member).put(&member.to_string(), vec![1; 1000]).await.unwrap().file_key);
     }
     cluster.storage(0).get(keys[0]).await.unwrap().bytes().await.unwrap();
-    let http = quartet_client::http().build().unwrap();
-    let unsigned = http.get(format!("http://{}/", loopback(cluster.s3[0]))).send().await.unwrap();
-    assert_eq!(unsigned.status(), 403);
+    assert_eq!(unsigned().await.status(), 403);
 
     dashboard.counts("Requests", &[("requests", 6)]).await;
     dashboard.counts("Requests by status", &[("2xx", 5), ("4xx", 1), ("5xx", 0)]).await;

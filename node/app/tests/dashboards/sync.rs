@@ -18,6 +18,7 @@ async fn it_shows_the_load() {
     dashboard.shows_no_load("Requests", "HTTP and SQS").await;
     dashboard.shows_no_load("Requests", "Redis").await;
 
+    cluster.sync(1).cache_get("earlier").await.unwrap();
     dashboard.begin_load().await;
     use_queues(&cluster).await;
     use_the_cache(&cluster).await;
