@@ -118,7 +118,7 @@ impl Manager {
             (Arc::clone(&self.volume), self.children.clone(), Arc::clone(&self.options));
         let (inputs, client) = (self.inputs.borrow().clone(), self.client.clone());
         let history = self.peers.now().iter().find_map(|peer| Some(peer.primary()?.position?.cluster));
-        let mut more = Vec::from_iter(self.deadlock.argument());
+        let mut more = Vec::from_iter(self.deadlock.server_argument());
         self.spawn_step(async move {
             if let Start::Join(join) = &mut start {
                 let names = step::donor_names(&inputs, &join.donors);

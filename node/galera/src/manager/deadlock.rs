@@ -56,8 +56,8 @@ struct LockWait {
 }
 
 impl Deadlock {
-    /// For the next server.
-    pub(super) fn argument(&self) -> Option<String> {
+    /// After a deadlock, the next server must catch up with one applier.
+    pub(super) fn server_argument(&self) -> Option<String> {
         self.found.map(|_| ONE_APPLIER.to_owned())
     }
 
@@ -93,7 +93,9 @@ impl Manager {
             }
         } else if self.deadlock.is_suspected(now, running) {
             self.deadlock.is_asking = true;
-            let (sql, run, position) = (running.sql.clone(), self.run, running.last_position());
+            let sql = running.sql.clone();
+            let run = self.run;
+            let position = running.last_position();
             self.spawn_step(async move { Event::AppliersChecked(run, position, find(&sql).await) });
         }
     }
