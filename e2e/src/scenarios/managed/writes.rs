@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::future::join_all;
+use jiff::Timestamp;
 use tokio::time::MissedTickBehavior;
 
 use crate::subject::{Kind, Subject};
@@ -76,7 +77,9 @@ impl<T> Writes<T> {
     ) -> Result<()> {
         let mut ticks = tokio::time::interval(PACE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut last, mut longest, mut left) = (Instant::now(), Duration::ZERO, LAST_WRITES);
+        let (mut last, mut left) = (Instant::now(), LAST_WRITES);
+        // Its end shows where to look in the logs of the members.
+        let mut longest_pause = (Duration::ZERO, Timestamp::now());
         let (before, mut errors) = (self.acknowledged.len(), BTreeMap::<String, usize>::new());
         while left > 0 {
             ticks.tick().await;
@@ -87,7 +90,8 @@ impl<T> Writes<T> {
             match written.unwrap_or_else(|late| Err(late.into())) {
                 Ok(answer) => {
                     self.acknowledged.insert(number, answer);
-                    (longest, last) = (longest.max(last.elapsed()), Instant::now());
+                    longest_pause = longest_pause.max((last.elapsed(), Timestamp::now()));
+                    last = Instant::now();
                     left -= usize::from(ending.get());
                 }
                 Err(error) => {
@@ -101,7 +105,11 @@ impl<T> Writes<T> {
             }
         }
         let count = self.acknowledged.len() - before;
-        println!("    {}: {count} writes, longest pause {longest:.1?}, errors: {errors:?}", self.resource);
+        let (pause, end) = longest_pause;
+        println!(
+            "    {}: {count} writes, longest pause {pause:.1?} until {end:.1}, errors: {errors:?}",
+            self.resource
+        );
         Ok(())
     }
 }
