@@ -229,6 +229,10 @@ impl Drop for Cluster {
             serving.abort();
             let _cancelled = tokio::task::block_in_place(|| futures::executor::block_on(serving));
         }
+
+        // The members' own tasks end only with the test. A file that they create during the removal would make it fail.
+        let out_of_reach = quartet_test_support::server_folder();
+        let _moved = std::fs::rename(self.data.path(), out_of_reach.path());
     }
 }
 
