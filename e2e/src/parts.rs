@@ -26,7 +26,7 @@ pub struct Chosen {
 
 impl Chosen {
     pub async fn new(paths: &Paths, options: &Test) -> Result<Self> {
-        let mut chosen = if let Some(filter) = &options.filter {
+        let chosen = if let Some(filter) = &options.filter {
             Self::named(&selected(filter)?)
         } else if let Some(commit) = &options.turn {
             Self::named(&turn::tests(turn::number(paths, commit).await?))
@@ -37,12 +37,6 @@ impl Chosen {
         } else {
             Self::by_default()
         };
-
-        if let Some(filter) = &options.without {
-            let left_out = selected(filter)?;
-            chosen.checks.retain(|check| !left_out.contains(check));
-            chosen.scenarios.retain(|scenario| !left_out.contains(&scenario.name));
-        }
         Ok(chosen)
     }
 

@@ -81,9 +81,6 @@ pub struct Test {
     #[arg(long, value_name = "COMMIT", env = "QUARTET_TURN", num_args = 0..=1, default_missing_value = "HEAD")]
     #[arg(conflicts_with_all = ["filter", "all"])]
     pub turn: Option<String>,
-    /// Leave out the checks and scenarios that this text would select.
-    #[arg(long, value_name = "FILTER", env = "QUARTET_WITHOUT")]
-    pub without: Option<String>,
     /// When the turn must end, in seconds since 1970. No test starts in the last ten minutes before. Tests that did not run
     /// are listed, and do not fail it. The lints and the other checks of every turn always run.
     #[arg(long, value_name = "TIME", env = "QUARTET_DEADLINE", requires = "turn")]
