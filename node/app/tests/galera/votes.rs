@@ -155,12 +155,12 @@ async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_a
         println!("{mistake}: an applier has failed: {}", log.contains("Failed to process action"));
         assert_eq!(log.contains(FULL_COPY), has_effect, "{mistake}");
         assert!(!log.contains("remedy=Restart"), "the member has waited for its time limit");
+
+        // A joiner cannot vote until the group has confirmed its join. If the statement fails on it before that, Galera
+        // marks its data as inconsistent, and the manager names that cause.
+        let is_true = |cause: &str| cause.contains("statement") || cause.contains("inconsistent");
         let copy = cluster.admin(2).journal().await.unwrap().last_full_copy;
-        assert_eq!(
-            copy.as_ref().is_some_and(|copy| copy.cause.contains("statement")),
-            has_effect,
-            "{copy:?}"
-        );
+        assert_eq!(copy.as_ref().map(|copy| is_true(&copy.cause)), has_effect.then_some(true), "{copy:?}");
     }
 }
 
