@@ -26,8 +26,8 @@ use uuid::Uuid;
 
 use crate::transfers::family;
 
-/// The line of the log also has the cause.
-pub(super) const REPLACED_BY_COPY: &str = "replacing the data with a full copy";
+/// The journal logs this once for each copy. A resync logs its order in similar words.
+pub(super) const REPLACED_BY_COPY: &str = "replacing the data with a full copy cause=";
 /// A start can include a state transfer and the loading of time zones.
 pub(super) const START_TIMEOUT: Duration = Duration::from_mins(5);
 
