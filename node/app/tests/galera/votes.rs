@@ -158,7 +158,9 @@ async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_a
 
         // A joiner cannot vote until the group has confirmed its join. If the statement fails on it before that, Galera
         // marks its data as inconsistent, and the manager names that cause.
-        let is_true = |cause: &str| cause.contains("statement") || cause.contains("inconsistent");
+        let could_not_vote = log.contains("Can't vote when not at least JOINED");
+        let is_true =
+            |cause: &str| cause.contains("statement") || (could_not_vote && cause.contains("inconsistent"));
         let copy = cluster.admin(2).journal().await.unwrap().last_full_copy;
         assert_eq!(copy.as_ref().map(|copy| is_true(&copy.cause)), has_effect.then_some(true), "{copy:?}");
     }
