@@ -3,6 +3,7 @@
 mod args;
 mod cache;
 mod dev;
+mod exposure;
 mod files;
 mod galera;
 mod lock;
@@ -25,7 +26,7 @@ use std::process::ExitCode;
 pub async fn main() -> ExitCode {
     let args::Arguments { command, log_format, member_namespace, mounts } = quartet_input::flags::parse();
     process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
-    if let Some(namespace) = member_namespace.filter(|_| runs_in_pod(&command)) {
+    if let Some(namespace) = member_namespace.clone().filter(|_| runs_in_pod(&command)) {
         match pod::enter(namespace, &mounts).await {
             Ok(true) => {}
             Ok(false) => return ExitCode::SUCCESS,
@@ -36,8 +37,8 @@ pub async fn main() -> ExitCode {
         }
     }
     let ended = match command {
-        args::Command::Sync(sync) => sync::run(sync).await,
-        args::Command::Storage(storage) => storage::run(storage).await,
+        args::Command::Sync(sync) => sync::run(sync, member_namespace.as_deref()).await,
+        args::Command::Storage(storage) => storage::run(storage, member_namespace.as_deref()).await,
         args::Command::Dev(dev) => dev::run(dev).await,
         args::Command::Lock(lock) => match lock::run(lock).await {
             Ok(code) => return code,
@@ -62,6 +63,9 @@ pub async fn main() -> ExitCode {
                 error.chain().take_while(|cause| !(is_unreadable(&error) && cause.is::<serde_json::Error>()));
             let message = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
             eprintln!("quartet-node: {}", quartet_input::terminal::lines(&message));
+            if lacks_token(&error) {
+                eprintln!("Pass the token with --token, --token-file or the variable QUARTET_TOKEN.");
+            }
             ExitCode::FAILURE
         }
     }
@@ -71,6 +75,11 @@ pub async fn main() -> ExitCode {
 fn runs_in_pod(command: &args::Command) -> bool {
     use args::Command::{Galera, GaleraProxy, Postgres, Router, Storage, Sync};
     matches!(command, Sync(_) | Storage(_) | Router(_) | Postgres(_) | Galera(_) | GaleraProxy(_))
+}
+
+fn lacks_token(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<quartet_client::ClientError>());
+    causes.any(|cause| cause.code() == Some("unauthorized"))
 }
 
 fn is_unreadable(error: &anyhow::Error) -> bool {

@@ -1,7 +1,7 @@
 //! Options of all commands that run a member of a replicated cluster.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quartet_backup::Backups;
 use quartet_member::{AdminSettings, Settings};
 
 use crate::security::{Tls, Tokens};
-use crate::values::{duration, peers, port};
+use crate::values::{duration, peers};
 
 /// Default port for other members.
 const LISTEN_PORT: u16 = 8101;
@@ -29,7 +29,7 @@ pub(crate) struct Member {
     /// Data directory
     #[arg(long, env = "QUARTET_DATA")]
     pub(crate) data: PathBuf,
-    /// Address for other members [default: the port of its entry in --peers, or 8101]
+    /// Address for other members [default: its entry in --peers, or 127.0.0.1:8101]
     #[arg(long, env = "QUARTET_LISTEN")]
     listen: Option<SocketAddr>,
     /// Address for the operator and for backups; without --peers, the member waits until the operator adds it to a cluster
@@ -79,7 +79,11 @@ impl Member {
         let own = peers
             .as_ref()
             .map(|peers| peers.get(&id).with_context(|| format!("--peers does not list member {id}")));
-        let own_port = own.transpose()?.and_then(|address| port(address)).unwrap_or(LISTEN_PORT);
+        let listen = match (listen, own.transpose()?) {
+            (Some(listen), _) => listen,
+            (None, Some(own)) => resolve(own)?,
+            (None, None) => SocketAddr::from((Ipv4Addr::LOCALHOST, LISTEN_PORT)),
+        };
         let admin =
             admin.zip(admin_token_file).map(|(listen, token_file)| AdminSettings { listen, token_file });
         Ok(Settings {
@@ -87,7 +91,7 @@ impl Member {
             ordinal: id,
             data,
             http,
-            listen: listen.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, own_port))),
+            listen,
             peers,
             admin,
             security: tls.follow(tokens)?,
@@ -97,4 +101,11 @@ impl Member {
             quiet: QUIET,
         })
     }
+}
+
+/// The address of this member's entry in `--peers`. If its name has several, one of IPv4 is preferred.
+fn resolve(own: &str) -> anyhow::Result<SocketAddr> {
+    let not_found = || format!("--peers: cannot find the address of {own}; give it with --listen");
+    let addresses = own.to_socket_addrs().with_context(not_found)?;
+    addresses.min_by_key(SocketAddr::is_ipv6).with_context(not_found)
 }

@@ -1,7 +1,7 @@
 //! `storage`: a member of a StorageCluster.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use clap::Args;
 use quartet_client::additions::Additions;
 use quartet_client::storage::admin::MEMBERS_MAX;
 use quartet_client::storage::s3::{HOSTS_FILE, PUBLIC_FILE, S3Hosts, S3Key, S3Public, S3Settings};
+use quartet_security::Port;
 use quartet_storage::{COPIES_MAX, S3, Settings};
 use quartet_supervise::files::{self, FileError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use crate::exposure::{Exposure, name_token_secret};
 use crate::member::{BackupFiles, Member};
 use crate::process::stops;
 use crate::security::Tokens;
@@ -29,9 +31,9 @@ pub(crate) struct Storage {
     #[command(flatten)]
     member: Member,
     /// Address for clients
-    #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8080")]
+    #[arg(long, env = "QUARTET_HTTP", default_value = "127.0.0.1:8080")]
     http: SocketAddr,
-    /// Address for file transfers between members [default: a free port with --peers, else port 8102]
+    /// Address for file transfers between members; its default is on the IP address of --listen [default: a free port with --peers, else port 8102]
     #[arg(long, env = "QUARTET_BLOCKS")]
     blocks: Option<SocketAddr>,
     #[command(flatten)]
@@ -40,6 +42,8 @@ pub(crate) struct Storage {
     s3: S3Options,
     #[command(flatten)]
     tokens: Tokens,
+    #[command(flatten)]
+    exposure: Exposure,
     #[command(flatten)]
     backups: BackupFiles,
 }
@@ -93,14 +97,19 @@ struct Cluster {
     mysql_url_file: Option<PathBuf>,
 }
 
-pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
-    let Storage { member, http, blocks, cluster, s3, tokens, backups } = storage;
+/// `namespace`: that of the member's pod, if it runs in one.
+pub(crate) async fn run(storage: Storage, namespace: Option<&str>) -> anyhow::Result<()> {
+    let Storage { member, http, blocks, cluster, s3, tokens, exposure, backups } = storage;
     let (id, backups) = (member.id, backups.follow(&member)?);
     ensure!(id < MEMBERS_MAX, "--id must be below {MEMBERS_MAX}");
     let member =
         quartet_member::Settings { backups, ..member.settings(cluster.name.clone(), http, 1, Some(tokens))? };
     let port = if member.peers.is_none() { BLOCKS_PORT } else { 0 };
-    let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
+    let blocks = blocks.unwrap_or(SocketAddr::new(member.listen.ip(), port));
+    let listeners = [("--blocks", Some(blocks), Port::Members), ("--s3", s3.listen, Port::Clients)];
+    exposure.check(&member, &listeners, namespace)?;
+    name_token_secret(&cluster.name, namespace);
+
     let additions = s3.additions()?;
     let (s3, hosts, public) = s3.settings()?;
     let settings = Settings { s3, additions, ..cluster.settings(member, blocks) };

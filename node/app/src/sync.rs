@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use quartet_security::Port;
 use tokio::net::TcpListener;
 
+use crate::exposure::{Exposure, name_token_secret};
 use crate::member::{BackupFiles, Member};
 use crate::process::stops;
 use crate::security::Tokens;
@@ -18,7 +20,7 @@ pub(crate) struct Sync {
     #[command(flatten)]
     member: Member,
     /// Address for clients
-    #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8100")]
+    #[arg(long, env = "QUARTET_HTTP", default_value = "127.0.0.1:8100")]
     http: SocketAddr,
     /// Address for Redis clients [default: none]
     #[arg(long, env = "QUARTET_REDIS")]
@@ -27,6 +29,8 @@ pub(crate) struct Sync {
     cluster: Cluster,
     #[command(flatten)]
     tokens: Tokens,
+    #[command(flatten)]
+    exposure: Exposure,
     #[command(flatten)]
     backups: BackupFiles,
 }
@@ -104,10 +108,15 @@ impl Cache {
     }
 }
 
-pub(crate) async fn run(Sync { member, http, redis, cluster, tokens, backups }: Sync) -> anyhow::Result<()> {
+/// `namespace`: that of the member's pod, if it runs in one.
+pub(crate) async fn run(sync: Sync, namespace: Option<&str>) -> anyhow::Result<()> {
+    let Sync { member, http, redis, cluster, tokens, exposure, backups } = sync;
     let (id, backups) = (member.id, backups.follow(&member)?);
     let mut settings =
         cluster.settings(|name, partitions| member.settings(name, http, partitions, Some(tokens)))?;
+    exposure.check(&settings.member, &[("--redis", redis, Port::Clients)], namespace)?;
+    name_token_secret(&cluster.name, namespace);
+
     if let Some(address) = redis {
         settings.redis = Some(listen_for_redis(address).await.context("--redis")?);
     }

@@ -1,9 +1,10 @@
-//! Counts the logins that this process has refused, and logs them at a limited rate.
+//! Counts the logins that this process has refused, and logs them at a limited rate. Also knows where a refused person
+//! can find a token.
 //!
 //! Nothing that a client has sent is logged, except a name that exists: an unknown one may be a misplaced password.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Causes that several protocols have.
@@ -18,6 +19,7 @@ const LINES_MAX: usize = 10;
 
 static REFUSALS: [Mutex<Refusals>; Protocol::ALL.len()] =
     [const { Mutex::new(Refusals::NONE) }; Protocol::ALL.len()];
+static TOKEN_PLACE: OnceLock<String> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -53,6 +55,18 @@ pub fn record_refusal(
 /// The name of each protocol, and the number of its refusals.
 pub fn refusal_counts() -> impl Iterator<Item = (&'static str, u64)> {
     Protocol::ALL.into_iter().map(|protocol| (protocol.as_str(), protocol.refusals().count))
+}
+
+/// Where a person finds a token, as a part of a sentence. Strangers read it, so it holds no secret.
+pub fn token_place() -> &'static str {
+    TOKEN_PLACE
+        .get()
+        .map_or("the tokens are in the file that the member was given with --tokens", String::as_str)
+}
+
+/// Replaces the [`token_place`] of a member that is started by hand. Only the first call counts.
+pub fn set_token_place(place: String) {
+    TOKEN_PLACE.get_or_init(|| place);
 }
 
 impl Protocol {

@@ -121,7 +121,8 @@ pub fn client_address(request: &Request) -> Option<SocketAddr> {
 }
 
 fn unauthorized(why: &str) -> Response {
-    let mut response = Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", why, false).into_response();
+    let message = format!("{why}; {}", logins::token_place());
+    let mut response = Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", message, false).into_response();
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response
 }

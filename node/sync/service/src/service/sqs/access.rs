@@ -58,13 +58,12 @@ pub(super) fn signer<'a>(
     if !state.needs_token() {
         return Ok(None);
     }
-    let advice = "use the name of a token as the access key, and the token as the secret";
     let authorization = authorization.ok_or_else(|| {
-        Code::MissingAuthenticationToken.because(format!("the request must be signed: {advice}"))
+        Code::MissingAuthenticationToken.because(format!("the request must be signed: {}", advice()))
     })?;
     let token = state
         .token_named(authorization.key)
-        .ok_or_else(|| Code::InvalidClientTokenId.because(format!("unknown access key: {advice}")))?;
+        .ok_or_else(|| Code::InvalidClientTokenId.because(format!("unknown access key: {}", advice())))?;
     // Otherwise the signature would also be valid for another action or cluster.
     if !["host", "x-amz-target"]
         .iter()
@@ -81,6 +80,11 @@ pub(super) fn signer<'a>(
             .because("X-Amz-Date: differs from the member's clock by more than 15 minutes"));
     }
     Ok(Some(Signer { token: token.clone(), authorization, time }))
+}
+
+fn advice() -> String {
+    let place = logins::token_place();
+    format!("use the name of a token as the access key, and the token as the secret; {place}")
 }
 
 /// `error` is from [`signer`] or [`Signer::verify`].
@@ -106,7 +110,7 @@ impl Signer<'_> {
     pub(super) fn verify(&self, uri: &Uri, headers: &HeaderMap, body: &[u8]) -> Result<(), SqsError> {
         let Authorization { region, signed, signature: given, .. } = self.authorization;
         let mut request = format!("POST\n{}\n{}\n", uri.path(), uri.query().unwrap_or_default()).into_bytes();
-        let wrong = || Code::SignatureDoesNotMatch.because("the signature is wrong: check the secret");
+        let wrong = || Code::SignatureDoesNotMatch.because(format!("the signature is wrong: {}", advice()));
         let mut previous = "";
         for name in signed.split(';') {
             // Sorted and distinct, which also limits the size of the text.

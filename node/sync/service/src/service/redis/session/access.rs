@@ -106,6 +106,8 @@ impl Session {
     }
 }
 
+/// Begins with the whole error of Redis, because some clients recognize it by that.
 pub(super) fn no_auth() -> Reply {
-    Reply::Error("NOAUTH Authentication required.".into())
+    let place = logins::token_place();
+    Reply::Error(format!("NOAUTH Authentication required. Use a token as the password; {place}"))
 }
