@@ -11,7 +11,7 @@ use crate::machine::rust;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const LAST_RELEASE: &str = "ed7a424a";
+const LAST_RELEASE: &str = "10a591e6";
 const PROGRAMS: [&str; 2] = ["quartet-operator", "quartet-node"];
 /// Other names than those of the current images, whose old tags are pruned.
 const REPOSITORIES: [&str; 2] = ["earlier-quartet-operator", "earlier-quartet-node"];

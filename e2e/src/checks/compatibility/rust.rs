@@ -1,6 +1,6 @@
-//! Compares the public paths and signatures that rustdoc reports. cargo-semver-checks would not see a changed type.
+//! Compares the paths and signatures of the Rust client, as rustdoc reports them. cargo-semver-checks would not see a changed type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -11,11 +11,9 @@ use crate::earlier::Earlier;
 use crate::machine::rust::cargo_in_background;
 use crate::paths::Paths;
 
-/// These crates are part of no program.
-const FOR_TESTS: [&str; 5] =
-    ["quartet_e2e", "quartet_setup", "quartet_sim", "quartet_history", "quartet_test_support"];
-/// Applications build and match its types, so these get no new fields or variants.
-const CLIENT: &str = "quartet_client::";
+const CLIENT: &str = "quartet_client";
+/// The types that the manual offers. They stay, with all types that their methods and fields lead to.
+const OFFERED: [&str; 4] = ["SyncClient", "StorageClient", "LockGuard", "Credentials"];
 
 /// The signature of each public item, by its path and its kind.
 type Items = BTreeMap<(String, String), Value>;
@@ -38,7 +36,7 @@ async fn document(paths: &Paths, cargo: Command, to: &Path) -> Result<()> {
     for folder in [&output, to] {
         std::fs::remove_dir_all(folder).ok();
     }
-    let cargo = cargo.args(["doc", "--workspace", "--lib", "--no-deps"]);
+    let cargo = cargo.args(["doc", "-p", "quartet-client", "--lib", "--no-deps"]);
     let cargo = cargo.env("RUSTDOC", paths.checkout().join("e2e/rustdoc-json"));
     cargo.with_progress(&paths.logs().join("check-compatibility.log")).await?;
     Command::new("mv").arg(output).arg(to).text().await?;
@@ -46,33 +44,61 @@ async fn document(paths: &Paths, cargo: Command, to: &Path) -> Result<()> {
 }
 
 fn read(folder: &Path) -> Result<Items> {
+    let doc: Value = serde_json::from_slice(&std::fs::read(folder.join(format!("{CLIENT}.json")))?)?;
     let mut items = Items::new();
-    for file in std::fs::read_dir(folder)? {
-        let file = file?;
-        let name = file.file_name().to_string_lossy().into_owned();
-        let Some(name) = name.strip_suffix(".json").filter(|name| !FOR_TESTS.contains(name)) else {
-            continue;
-        };
-        let doc: Value = serde_json::from_slice(&std::fs::read(file.path())?)?;
-        add(&doc, &doc["root"], name, &mut items).with_context(|| format!("read the items of {name}"))?;
-    }
+    add(&doc, &reachable(&doc), &doc["root"], CLIENT, &mut items).context("read the items of the client")?;
     ensure!(items.keys().any(|(_, kind)| kind == "function"), "no functions in {}", folder.display());
     Ok(items)
 }
 
-/// Adds an item under this path, and all that it contains.
-fn add(doc: &Value, id: &Value, path: &str, items: &mut Items) -> Result<()> {
-    let item = |id: &Value| &doc["index"][id.to_string()];
-    let inner = item(id)["inner"].as_object().and_then(|inner| inner.iter().next());
-    let Some((kind, inner)) = inner else {
-        items.insert((path.to_owned(), "item of another crate".to_owned()), Value::Null);
+/// The IDs of the [`OFFERED`] types, of their parts, and of the types that these name.
+fn reachable(doc: &Value) -> BTreeSet<String> {
+    let all = doc["index"].as_object().into_iter().flat_map(|index| index.values());
+    let offered = all.filter(|item| OFFERED.iter().any(|name| item["name"] == *name));
+    let mut open: Vec<_> = offered.map(|item| &item["id"]).collect();
+
+    let mut found = BTreeSet::new();
+    while let Some(id) = open.pop() {
+        let Some((_, inner)) = content(doc, id) else { continue };
+        // The implementation of a trait must stay, but its methods belong to the trait.
+        if found.insert(id.to_string()) && inner["trait"].is_null() {
+            open.extend(children(inner));
+            named_types(inner, &mut open);
+        }
+    }
+    found
+}
+
+fn named_types<'a>(value: &'a Value, ids: &mut Vec<&'a Value>) {
+    ids.extend(value.pointer("/resolved_path/id"));
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    for part in fields.chain(value.as_array().into_iter().flatten()) {
+        named_types(part, ids);
+    }
+}
+
+/// The kind of an item, and its description. None for an item of another crate.
+fn content<'a>(doc: &'a Value, id: &Value) -> Option<(&'a String, &'a Value)> {
+    doc["index"][id.to_string()]["inner"].as_object()?.iter().next()
+}
+
+fn children(inner: &Value) -> impl Iterator<Item = &Value> {
+    let lists = ["/items", "/impls", "/variants", "/kind/plain/fields", "/kind/struct/fields", "/kind/tuple"];
+    lists.into_iter().filter_map(|list| inner.pointer(list)?.as_array()).flatten().filter(|id| !id.is_null())
+}
+
+/// Adds an item under this path, and all that it contains, as far as they are `kept`.
+fn add(doc: &Value, kept: &BTreeSet<String>, id: &Value, path: &str, items: &mut Items) -> Result<()> {
+    let Some((kind, inner)) = content(doc, id) else { return Ok(()) };
+    if kind != "module" && kind != "use" && !kept.contains(&id.to_string()) {
         return Ok(());
-    };
+    }
+
     let signature = match kind.as_str() {
-        "use" if inner["is_glob"] == true => return add(doc, &inner["id"], path, items),
+        "use" if inner["is_glob"] == true => return add(doc, kept, &inner["id"], path, items),
         "use" => {
             let name = inner["name"].as_str().context("a re-export has no name")?;
-            return add(doc, &inner["id"], &format!("{path}::{name}"), items);
+            return add(doc, kept, &inner["id"], &format!("{path}::{name}"), items);
         }
         "impl" if !inner["trait"].is_null() => {
             let name = without_places(doc, &inner["trait"]);
@@ -91,15 +117,12 @@ fn add(doc: &Value, id: &Value, path: &str, items: &mut Items) -> Result<()> {
         "struct_field" => inner.clone(),
         _ => json!([inner["type"], inner["generics"]]),
     };
-    if kind != "impl" {
+    if kind != "impl" && kind != "module" {
         items.insert((path.to_owned(), kind.clone()), without_places(doc, &signature));
     }
-    let lists = ["/items", "/impls", "/variants", "/kind/plain/fields", "/kind/struct/fields", "/kind/tuple"];
-    for child in
-        lists.iter().filter_map(|list| inner.pointer(list)?.as_array()).flatten().filter(|id| !id.is_null())
-    {
-        let name = item(child)["name"].as_str();
-        add(doc, child, &name.map_or(path.to_owned(), |name| format!("{path}::{name}")), items)?;
+    for child in children(inner) {
+        let name = doc["index"][child.to_string()]["name"].as_str();
+        add(doc, kept, child, &name.map_or(path.to_owned(), |name| format!("{path}::{name}")), items)?;
     }
     Ok(())
 }
@@ -125,9 +148,9 @@ fn breaks(old: &Items, new: &Items) -> Vec<String> {
         Some(is) => (is != was).then(|| format!("{path}: {kind} has another signature")),
     });
     let is_released = |path: &str| old.keys().any(|(released, _)| released == path);
+    // Applications build and match these types, so they get no new fields or variants.
     let added = new.keys().filter(|(path, kind)| {
-        path.starts_with(CLIENT)
-            && (kind == "variant" || kind == "struct_field")
+        (kind == "variant" || kind == "struct_field")
             && !old.contains_key(&(path.clone(), kind.clone()))
             && path.rsplit_once("::").is_some_and(|(owner, _)| is_released(owner))
     });
@@ -138,8 +161,10 @@ fn breaks(old: &Items, new: &Items) -> Vec<String> {
 mod tests {
     use super::*;
 
-    const OLD: &str = "#[derive(Clone)] pub struct S { pub a: u8 } pub enum E { A(u8) }
-        impl S { pub fn get(&self) -> u8 { 0 } } pub mod m { pub fn f(x: u8, s: crate::S) {} pub fn g() {} }";
+    const OLD: &str = "#[derive(Clone)] pub struct SyncClient { pub a: u8 }
+        impl SyncClient { pub fn get(&self) -> Option<m::S> { None } pub fn put(&self) {} }
+        pub mod m { pub struct S { pub e: E } pub enum E { A(u8) } }
+        pub mod internal { pub struct S { pub a: u8 } pub fn f() {} }";
 
     async fn items(source: &str) -> Items {
         let folder = tempfile::tempdir().unwrap();
@@ -151,20 +176,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn items_may_be_added_and_moved_behind_their_paths() {
-        let new = "mod private { #[derive(Clone, Debug)] pub struct S { pub a: u8 } pub fn renamed(y: u8, s: S) {} }
-            pub use private::*; pub enum E { A(u8) } pub struct New { pub a: u8 }
-            impl S { pub fn get(&self) -> u8 { 1 } } pub mod m { pub use crate::private::renamed as f; pub fn g() {} }";
+    async fn items_may_be_added_or_moved_behind_their_paths_and_internal_ones_may_change() {
+        let new = "mod private { #[derive(Clone, Debug)] pub struct SyncClient { pub a: u8 } pub enum E { A(u8) } }
+            pub use private::*; pub struct New { pub a: u8 }
+            impl SyncClient { pub fn get(&self) -> Option<m::S> { None } pub fn put(&self) {} pub fn new(_: New) {} }
+            pub mod m { pub use crate::private::E; pub struct S { pub e: E } }
+            pub mod internal { pub struct S { pub b: u16 } }";
         assert_eq!(breaks(&items(OLD).await, &items(new).await), [""; 0]);
     }
 
     #[tokio::test]
     async fn each_break_is_named() {
-        let new = "pub struct S { pub a: u8, pub b: u8 } pub enum E { A(u16), B }
-            impl S { pub fn get(&self, more: u8) -> u8 { 0 } } pub mod m { pub fn f(x: u16, s: crate::S) {} fn g() {} }";
+        let new = "pub struct SyncClient { pub a: u8, pub b: u8 }
+            impl SyncClient { pub fn get(&self, more: u8) -> Option<m::S> { None } fn put(&self) {} }
+            pub mod m { pub struct S { pub e: E } pub enum E { A(u16), B } }";
         let found = breaks(&items(OLD).await, &items(new).await);
         let paths: Vec<_> =
-            found.iter().map(|line| line[CLIENT.len()..].split_once(": ").unwrap().0).collect();
-        assert_eq!(paths, ["E::A::0", "S", "S::get", "m::f", "m::g", "E::B", "S::b"]);
+            found.iter().map(|line| line[CLIENT.len() + 2..].split_once(": ").unwrap().0).collect();
+        assert_eq!(
+            paths,
+            ["SyncClient", "SyncClient::get", "SyncClient::put", "m::E::A::0", "SyncClient::b", "m::E::B"]
+        );
     }
 }

@@ -87,7 +87,7 @@ pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut 
     }
 
     if old != new {
-        breaks.push(format!("{path}: the default was {old}, and is {new}"));
+        breaks.push(super::changed_default(path, old, new));
     }
 }
 

@@ -1,4 +1,4 @@
-// Compiled with the crate `quartet-client` of these commits: 60c9354 663fc257 c757d29b 0419765d 33dee755 ed7a424a
+// Compiled with the crate `quartet-client` of these commits: 10a591e6
 //! Calls the members with a released client. Arguments: a SyncCluster, a StorageCluster, and the operator's port of that.
 
 use quartet_client::admin::AdminClient;

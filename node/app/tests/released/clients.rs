@@ -25,8 +25,7 @@ fn compile(program: &Path, into: &Path) {
             .arg(&archive)
             .current_dir(tests_folder("../../..")));
         run(Command::new("tar").arg("-xmf").arg(&archive).current_dir(&source));
-        let places = ["node/common/client", "node/client"].map(|place| source.join(place));
-        let package = places.iter().find(|place| place.is_dir()).unwrap();
+        let package = source.join("node/common/client");
         fs::create_dir_all(package.join("examples")).unwrap();
         fs::copy(program, package.join("examples/released.rs")).unwrap();
         let mut cargo = Command::new("nice");
