@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
-use quartet_crds::common::{AuthToken, CommonSpec, SecretKeyRef};
+use quartet_crds::common::{Auth, AuthToken, CommonSpec, SecretKeyRef};
 use quartet_crds::galera_cluster::GaleraClusterSpec;
 use quartet_crds::sharded_database::ShardedDatabaseSpec;
 use quartet_crds::storage_cluster::StorageClusterSpec;
@@ -162,7 +162,7 @@ impl Target<'_> {
 
     async fn redis(&self) -> Result<Settings> {
         let spec: SyncClusterSpec = self.resource.spec()?;
-        let tokens = spec.auth.map(|auth| auth.tokens).unwrap_or_default();
+        let tokens = Auth::tokens_of(spec.auth.as_ref());
         let token = self.token(self.entry("auth.tokens", &tokens, |token| &token.name)?).await?;
 
         let (mut settings, forward) =
@@ -177,7 +177,7 @@ impl Target<'_> {
     async fn aws(&self) -> Result<Settings> {
         let spec: StorageClusterSpec = self.resource.spec()?;
         let key = self.entry("s3.keys", &spec.s3.keys, |key| &key.name)?;
-        let token = self.token(spec.auth.as_ref().and_then(|auth| auth.tokens.first())).await?;
+        let token = self.token(Auth::tokens_of(spec.auth.as_ref()).first()).await?;
 
         let mut settings = self.http(8080, token).await?;
         let Some(key) = key else {
@@ -247,6 +247,10 @@ impl Target<'_> {
 
     async fn token(&self, token: Option<&AuthToken>) -> Result<Option<String>> {
         let Some(token) = token else { return Ok(None) };
+        // An open resource that is paused may have no Secret for it.
+        if self.resource.status.open {
+            return Ok(None);
+        }
         Ok(Some(match &token.secret_ref {
             Some(secret) => self.resource.kubectl.secret_value(&secret.name, &secret.key).await?,
             None => self.generated(&format!("token-{}", token.name), "token").await?,

@@ -70,6 +70,7 @@ pub(crate) struct Status {
     pub(crate) members: Vec<Member>,
     shards: Vec<ShardStatus>,
     pub(crate) tls: Option<TlsStatus>,
+    pub(crate) open: bool,
     #[serde(flatten)]
     pub(crate) backup: BackupStatus,
 }

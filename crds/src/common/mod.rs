@@ -26,7 +26,7 @@ pub(crate) use backup::{only_for_sharded_database, restore_only_at_creation};
 pub(crate) use import::import_only_at_creation;
 pub use import::{Import, ImportDifference, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
-pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
+pub use security::{Auth, AuthToken, DEFAULT_TOKEN, Tls, TlsStatus, TokenRef};
 
 use crate::{
     duration::Duration,

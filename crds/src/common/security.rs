@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Encryption, with certificates that the operator issues and renews.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
 #[x_kube(
@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 )]
 pub struct Tls {
     /// If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
-    #[serde(default)]
+    /// If false, only the NetworkPolicy keeps other pods from acting as members.
+    #[serde(default = "default_enabled")]
     pub enabled: bool,
     /// If true, clients without TLS are refused. Open connections to a database stay.
     #[serde(default)]
@@ -24,6 +25,16 @@ pub struct Tls {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
+}
+
+fn default_enabled() -> bool {
+    true
+}
+
+impl Default for Tls {
+    fn default() -> Self {
+        Self { enabled: default_enabled(), required: false, secret_name: None }
+    }
 }
 
 /// Absent while TLS is off.
@@ -40,13 +51,37 @@ pub struct TlsStatus {
     pub expires_at: Option<Time>,
 }
 
+/// The name of the token that is generated if the spec lists none.
+pub const DEFAULT_TOKEN: &str = "app";
+
+// No field has a default in the CRD. It would also apply to stored resources, and lock out their clients.
 /// HTTP clients need the header `Authorization: Bearer TOKEN`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[cfg_attr(test, x_kube(cel))]
+#[x_kube(
+    validation = Rule::new("!(has(self.open) && self.open && has(self.tokens))")
+        .message("auth.open: true lets every client in; remove it or auth.tokens"),
+)]
 pub struct Auth {
-    /// Removing an entry revokes the token and deletes its generated Secret.
+    /// If true, clients need no token. Not with `tokens`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
+    /// Default: one generated token, `app`. Removing an entry revokes the token and deletes its generated Secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub tokens: Vec<AuthToken>,
+}
+
+impl Auth {
+    /// The tokens of a resource with this `spec.auth`. The list is empty only with `open: true`.
+    pub fn tokens_of(auth: Option<&Self>) -> Vec<AuthToken> {
+        match auth {
+            Some(auth) if auth.open => Vec::new(),
+            Some(auth) if !auth.tokens.is_empty() => auth.tokens.clone(),
+            _ => vec![AuthToken { name: DEFAULT_TOKEN.to_owned(), read_only: false, secret_ref: None }],
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]

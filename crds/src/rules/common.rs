@@ -1,5 +1,6 @@
 //! Rules of all kinds.
 
+use kube::CustomResourceExt;
 use serde_json::json;
 
 use super::Validator;
@@ -77,8 +78,33 @@ fn hibernation_does_not_change_while_paused() {
 fn no_setting_of_tls_is_accepted_without_effect() {
     for kind in KINDS {
         kind.accepts(&json!({"tls": {"enabled": true, "required": true, "secretName": "public"}}));
-        kind.refuses(&json!({"tls": {"required": true}}), "tls.required needs tls.enabled");
-        kind.refuses(&json!({"tls": {"secretName": "public"}}), "tls.secretName needs tls.enabled");
+        kind.accepts(&json!({"tls": {"required": true}}));
+        let off = |field: &str, value| json!({"tls": {"enabled": false, field: value}});
+        kind.refuses(&off("required", json!(true)), "tls.required needs tls.enabled");
+        kind.refuses(&off("secretName", json!("public")), "tls.secretName needs tls.enabled");
+    }
+}
+
+#[test]
+fn a_resource_is_open_or_has_tokens() {
+    let tokens = json!([{"name": "app"}]);
+    for kind in [Validator::of::<SyncCluster>(), Validator::of::<StorageCluster>()] {
+        for auth in [json!({}), json!({"open": true}), json!({"open": false, "tokens": tokens})] {
+            kind.accepts(&json!({"auth": auth}));
+        }
+        kind.refuses(&json!({"auth": {"open": true, "tokens": tokens}}), "remove it or auth.tokens");
+    }
+}
+
+/// The API server applies defaults to stored resources too.
+#[test]
+fn nothing_in_auth_has_a_default_apart_from_the_fields_of_a_token() {
+    for crd in [SyncCluster::crd(), StorageCluster::crd()] {
+        let schema = json!(crd.spec.versions[0].schema);
+        let auth = &schema["openAPIV3Schema"]["properties"]["spec"]["properties"]["auth"];
+        for field in [auth, &auth["properties"]["open"], &auth["properties"]["tokens"]] {
+            assert!(field.is_object() && field.get("default").is_none(), "{field}");
+        }
     }
 }
 

@@ -100,7 +100,7 @@ pub struct StorageClusterSpec {
     /// The Service for clients, `NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<OuterService>,
-    /// Without this field, HTTP clients need no token.
+    /// The tokens of HTTP clients. Default: one token, which is generated in the Secret `NAME-token-app`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<common::Auth>,
     #[serde(flatten)]
@@ -271,6 +271,9 @@ pub struct StorageClusterStatus {
     pub refill: Option<RefillStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
+    /// True while the members need no token from clients. The resource then stays open until its spec has `auth`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
     #[serde(flatten)]

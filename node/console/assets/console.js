@@ -185,7 +185,7 @@ function showCurl(form) {
   if (!place) return;
   const { method, url, body } = request(form, form.dataset.curl);
   const how = { GET: "", POST: "", DELETE: " -X DELETE" }[method];
-  place.textContent = `curl -s${how} ${quoted(url)}` + (body ? ` \\\n  -d ${quoted(JSON.stringify(body))}` : "");
+  place.textContent = `curl -s${form.dataset.curlOptions}${how} ${quoted(url)}` + (body ? ` \\\n  -d ${quoted(JSON.stringify(body))}` : "");
 }
 
 document.querySelectorAll("form.request").forEach((form) => {

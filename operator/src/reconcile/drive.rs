@@ -32,7 +32,7 @@ use crate::{
     members::{class, expansion::VolumeAction},
     names,
     plan::{Grounds, ObjectKind, Plan},
-    progress,
+    progress, security,
     status::{name_taken, problem, stalled, warning::with_warning},
 };
 
@@ -263,6 +263,9 @@ async fn report<K: Kind>(
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
     let news = Box::pin(add_health(ctx, situation, &before, &mut next)).await;
+    if let Some(secured) = K::secured(&situation.obj, &situation.seen) {
+        security::report_unauthenticated(&secured, &before, &mut next, situation.inputs.now);
+    }
     let stalls_after = stalled::report(&mut next, situation.inputs.now);
     problem::report(&mut next);
     class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);

@@ -15,6 +15,7 @@ mod health;
 mod histories;
 mod late_secrets;
 mod namespace;
+mod open;
 mod refusals;
 mod resource;
 mod running_backups;

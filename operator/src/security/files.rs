@@ -49,8 +49,9 @@ impl Files {
         stated.or(self.get(CERTIFICATE).is_none().then_some(Mode::Off))
     }
 
-    pub(super) fn tokens(&self) -> Tokens {
-        self.get(TOKENS).and_then(|tokens| serde_json::from_str(tokens).ok()).unwrap_or_default()
+    /// None if the file is missing or invalid.
+    pub(super) fn tokens(&self) -> Option<Tokens> {
+        serde_json::from_str(self.get(TOKENS)?).ok()
     }
 
     /// None until all members accept TLS.

@@ -7,6 +7,7 @@ mod certificates;
 mod files;
 mod mode;
 mod observe;
+mod open;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -23,6 +24,7 @@ use quartet_security::certificate;
 
 pub use files::Files;
 pub use observe::{Seen, observe};
+pub(crate) use open::report_unauthenticated;
 
 use crate::{
     children::{
@@ -43,12 +45,22 @@ pub struct Secured<'a> {
     /// The members of each StatefulSet. There is at least one.
     pub members: Vec<&'a Members>,
     pub tls: &'a Tls,
-    pub auth: Option<&'a Auth>,
+    /// None for a kind whose clients have no tokens.
+    pub auth: Option<ClientAuth<'a>>,
     pub console: quartet_console::fleet::Kind,
     /// For the certificate, besides the names of the Services.
     pub dns_names: Vec<String>,
     /// The names of the generated Secrets that get `ca.crt`.
     pub connection_secrets: Vec<String>,
+}
+
+/// What a kind contributes whose clients have tokens.
+pub struct ClientAuth<'a> {
+    pub(crate) spec: Option<&'a Auth>,
+    /// `open` in the last status.
+    pub(crate) was_open: bool,
+    pub(crate) http_port: u16,
+    pub(crate) redis_port: Option<u16>,
 }
 
 impl Secured<'_> {
@@ -61,6 +73,11 @@ impl Secured<'_> {
 /// The mode of the members now.
 pub fn mode(members: &Members, spec: &Tls) -> Mode {
     members.secret.as_ref().map_or(mode::wanted(spec), |secret| Files::of(secret).mode())
+}
+
+/// Whether the URLs in Secrets name TLS. Until it is required, clients that do not know the CA keep working.
+pub(crate) fn urls_have_tls(members: &Members, spec: &Tls) -> bool {
+    spec.required && mode(members, spec) >= Mode::Connect
 }
 
 /// Changes with the members' files. None without TLS and tokens.
@@ -86,7 +103,7 @@ pub fn faults(secured: &Secured<'_>, seen: &Seen) -> Vec<Fault> {
         fault(
             "spec.users",
             Reason::SpecInvalid,
-            format!("tls needs the Secret \"{secret}\"; rename that user"),
+            format!("tls needs the Secret \"{secret}\"; rename that user, or set tls.enabled to false"),
         )
     });
     let public = certificates::public(secured.tls, seen).err();
@@ -113,12 +130,12 @@ pub fn complete<Call>(
     let next = certificates::next(secured, seen, &dns_names(plan, secured), inputs.now).map_err(failed)?;
     // The CA is stored before it signs anything.
     plan.apply.extend(next.authority.map(Child::new));
+    let tokens = tokens::next(plan, secured, seen, inputs);
     let mut files = next.files;
     if files.mode() > Mode::Off && files.get(CERTIFICATE).is_none() {
         plan.apply.retain(|child| !matches!(child.object, Object::Secret(_)) || child.name() != admin);
         return Ok(());
     }
-    let tokens = tokens::next(plan, secured, seen, inputs);
     // Plain data can always be serialized.
     files.set(TOKENS, serde_json::to_string(&tokens).unwrap_or_default());
     files.set(MODE, files.mode().as_str());
@@ -176,7 +193,7 @@ fn publish_ca<Call>(plan: &mut Plan<Call>, secured: &Secured<'_>, files: &Files)
     } else if secured.live().is_some_and(|live| live.mode() > Mode::Off) {
         plan.unwanted.push(own);
     }
-    for name in &secured.connection_secrets {
+    for name in secured.connection_secrets.iter().chain(&tokens::generated_secrets(secured)) {
         if let Some(secret) = planned(plan, name) {
             secret.data.get_or_insert_default().extend(entry.clone());
         }

@@ -6,6 +6,7 @@ use futures::future;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use quartet_client::security::{Mode, REVISION};
+use quartet_crds::common::DEFAULT_TOKEN;
 
 use super::{Secured, tokens};
 use crate::{
@@ -28,11 +29,19 @@ pub struct Seen {
 
 /// Makes no request for a resource without TLS and tokens.
 pub async fn observe(ctx: &Context, secured: &Secured<'_>) -> Result<Seen, Failure> {
-    let (parent, live, wanted) =
-        (&secured.parent, secured.live().unwrap_or_default(), tokens::wanted(secured));
-    let in_use = live.tokens().tokens;
-    let of_tokens = wanted.iter().map(|it| &it.name).chain(in_use.iter().map(|it| &it.name));
-    let own = of_tokens.filter(|name| *name != USER).map(|name| names::token(&parent.name, name));
+    let parent = &secured.parent;
+    let live = secured.live().unwrap_or_default();
+    let wanted = tokens::wanted(secured);
+    let in_use = tokens::in_use(secured);
+
+    let mut of_tokens: Vec<&str> = wanted.iter().map(|token| token.name.as_str()).collect();
+    of_tokens.extend(in_use.iter().map(|token| token.name.as_str()).filter(|name| *name != USER));
+    // Open members have no tokens, but this one may have a Secret.
+    if secured.is_open() {
+        of_tokens.push(DEFAULT_TOKEN);
+    }
+
+    let own = of_tokens.into_iter().map(|name| names::token(&parent.name, name));
     let has_ca = secured.tls.enabled || live.mode() > Mode::Off;
     let own = own.chain(has_ca.then(|| names::ca_key(&parent.name))).collect();
     let named = wanted.iter().filter_map(|token| Some(token.secret_ref.as_ref()?.name.clone()));

@@ -13,7 +13,7 @@ use quartet_crds::{
 use quartet_security::certificate::{self, Pair};
 use serde_json::json;
 
-use super::{Files, Secured, Seen, complete, faults, mode};
+use super::{ClientAuth, Files, Secured, Seen, complete, faults, mode};
 use crate::{
     children::{
         Parent,
@@ -29,6 +29,8 @@ use crate::{
 struct World {
     tls: Tls,
     auth: Option<Auth>,
+    /// `status.open`.
+    was_open: bool,
     inputs: Inputs,
     secrets: BTreeMap<String, Secret>,
     /// What each member has applied.
@@ -48,6 +50,7 @@ impl World {
         Self {
             tls,
             auth: None,
+            was_open: false,
             inputs,
             secrets: BTreeMap::new(),
             members: Default::default(),
@@ -66,7 +69,12 @@ impl World {
             parent: parent(),
             members: vec![&members],
             tls: &self.tls,
-            auth: self.auth.as_ref(),
+            auth: Some(ClientAuth {
+                spec: self.auth.as_ref(),
+                was_open: self.was_open,
+                http_port: 8100,
+                redis_port: Some(6379),
+            }),
             console: Kind::Sync,
             dns_names: vec!["*.s3.example.com".to_owned()],
             connection_secrets: vec!["demo-app".to_owned()],
@@ -89,6 +97,7 @@ impl World {
         let Object::Service(service) = plan.apply.remove(0).object else { panic!() };
         self.protocols = service.spec.unwrap().ports.unwrap().into_iter().map(|it| it.app_protocol).collect();
         let faults = faults(&secured, &seen).iter().map(ToString::to_string).collect();
+        self.was_open = secured.is_open();
         for child in plan.apply {
             let (name, Object::Secret(mut secret)) = (child.name().to_owned(), child.object) else {
                 panic!()
@@ -261,11 +270,11 @@ fn a_wrong_certificate_of_the_user_is_named_and_the_last_one_stays() {
 
 #[test]
 fn tokens_are_generated_replaced_and_revoked_and_the_members_are_never_open_meanwhile() {
-    let mut world = World::new(Tls::default());
+    let mut world = World::new(tls(false, false));
     let auth = |tokens| Some(serde_json::from_value(json!({"tokens": tokens})).unwrap());
     let own = json!({"name": "own", "readOnly": true, "secretRef": {"name": "mine"}});
     let token = |world: &World, name: &str| {
-        let tokens = world.files("demo-admin").tokens();
+        let tokens = world.files("demo-admin").tokens().unwrap();
         assert!(!tokens.open && world.secrets.contains_key("demo-admin"));
         tokens.tokens.into_iter().find(|it| it.name == name).map(|it| (it.token, it.read_only))
     };
@@ -286,5 +295,61 @@ fn tokens_are_generated_replaced_and_revoked_and_the_members_are_never_open_mean
     assert!(token(&world, "app").is_none() && !world.secrets.contains_key("demo-token-app"));
     world.auth = None;
     world.settle();
-    assert!(world.files("demo-admin").tokens().open);
+    assert!(token(&world, "app").is_some() && token(&world, "own").is_none());
+}
+
+#[test]
+fn only_the_spec_opens_or_closes_the_members() {
+    for seed in seeds(80) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut world = World::new(tls(random.bool(), false));
+        let mut is_open = false;
+
+        for step in 0..40 {
+            let choices =
+                [json!(null), json!({}), json!({"open": true}), json!({"tokens": [{"name": "other"}]})];
+            match random.u8(0..5) {
+                0 => drop(world.secrets.remove("demo-admin")),
+                1 => drop(world.secrets.remove("demo-token-app")),
+                2 => world.give("demo-admin", &[("tokens.json", "damaged")]),
+                _ => world.auth = serde_json::from_value(random.choice(choices).unwrap()).unwrap(),
+            }
+            is_open = world.auth.as_ref().map_or(is_open, |auth| auth.open);
+
+            for _ in 0..3 {
+                world.reconcile();
+                let tokens = world.files("demo-admin").tokens();
+                assert!(tokens.is_none_or(|tokens| tokens.open == is_open), "seed {seed}, step {step}");
+            }
+            assert_eq!(world.was_open, is_open, "seed {seed}, step {step}");
+
+            let has_default = world.auth.as_ref().is_none_or(|auth| *auth == Auth::default());
+            assert!(!has_default || world.secrets.contains_key("demo-token-app"), "seed {seed}, step {step}");
+        }
+    }
+}
+
+#[test]
+fn the_secret_of_a_token_has_urls_with_tls_only_if_that_is_required() {
+    let mut world = World::new(Tls::default());
+    world.give("demo-token-app", &[("token", "a/b@c")]);
+    world.settle();
+    let files = world.files("demo-token-app");
+    assert_eq!(files.get(CA), world.files("demo-ca").get(CA));
+    assert_eq!(
+        files.iter().filter(|(key, _)| *key != CA).collect::<Vec<_>>(),
+        [
+            ("host", "demo.shop.svc"),
+            ("port", "8100"),
+            ("redis-uri", "redis://default:a%2Fb%40c@demo.shop.svc:6379"),
+            ("token", "a/b@c"),
+            ("uri", "http://demo.shop.svc:8100"),
+        ]
+    );
+
+    world.tls.required = true;
+    world.settle();
+    let files = world.files("demo-token-app");
+    assert_eq!(files.get("uri"), Some("https://demo.shop.svc:8100"));
+    assert!(files.get("redis-uri").unwrap().starts_with("rediss://"));
 }

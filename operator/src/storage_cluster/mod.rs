@@ -35,7 +35,7 @@ use crate::{
     progress::Steps,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Quorum, Verdict},
-    security::Secured,
+    security::{ClientAuth, Secured},
 };
 
 /// Value of `app.kubernetes.io/name` on every child.
@@ -81,7 +81,12 @@ impl Kind for StorageClusters {
         Some(Secured {
             members: vec![&seen.cluster.members],
             tls: &spec.common.tls,
-            auth: spec.auth.as_ref(),
+            auth: Some(ClientAuth {
+                spec: spec.auth.as_ref(),
+                was_open: obj.status.as_ref().is_some_and(|status| status.open),
+                http_port: CLIENT_PORT,
+                redis_port: None,
+            }),
             console: fleet::Kind::Storage,
             dns_names: s3::dns_names(&spec.s3),
             connection_secrets: spec

@@ -1,7 +1,6 @@
 //! Keys for S3: a Secret for the clients of each key, and the settings of the members.
 
 use k8s_openapi::api::core::v1::Secret;
-use quartet_client::security::Mode;
 use quartet_client::storage::s3::{PORT, REGION, S3Hosts, S3Key, S3Public, S3Settings, host_name};
 use quartet_crds::storage_cluster::S3Spec;
 use quartet_input::text::line;
@@ -24,9 +23,7 @@ const ID_CHARS_MAX: usize = 128;
 pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, S3Public, Vec<Secret>) {
     let parent = &valid.members.set.parent;
     let (in_use, tls) = (in_use(valid, seen), &valid.members.common.tls);
-    // Until then, clients that do not know the CA keep working.
-    let is_https = tls.required && security::mode(&seen.cluster.members, tls) >= Mode::Connect;
-    let scheme = if is_https { "https" } else { "http" };
+    let scheme = if security::urls_have_tls(&seen.cluster.members, tls) { "https" } else { "http" };
     let console = valid.console.clone().map(|user| S3Key {
         access_key_id: USER.to_owned(),
         secret_access_key: user.password,

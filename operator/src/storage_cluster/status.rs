@@ -16,7 +16,7 @@ use crate::{
         ClusterView,
         status::{Member, Members, Membership, membership, observations},
     },
-    reconcile::Verdict,
+    reconcile::{Kind, Verdict},
     status::not_running,
 };
 
@@ -53,6 +53,7 @@ pub(super) fn status(
     let generation = obj.metadata.generation;
     StorageClusterStatus {
         tls: crate::security::status(&seen.cluster.members),
+        open: StorageClusters::secured(obj, seen).is_some_and(|secured| secured.is_open()),
         backup: before.backup.clone(),
         activity: before.activity,
         observed_generation: generation,

@@ -25,7 +25,7 @@ use crate::{
         status::{Member, Members, Membership, observations},
     },
     reconcile::{Fault, Inputs, Kind, Verdict},
-    security::{self, Secured},
+    security::{self, ClientAuth, Secured},
     spec::faults::{odd_replicas, of_members, of_service, valid_or_faults},
 };
 
@@ -123,7 +123,12 @@ impl Kind for SyncClusters {
         Some(Secured {
             members: vec![&seen.members],
             tls: &spec.common.tls,
-            auth: spec.auth.as_ref(),
+            auth: Some(ClientAuth {
+                spec: spec.auth.as_ref(),
+                was_open: obj.status.as_ref().is_some_and(|status| status.open),
+                http_port: CLIENT_PORT,
+                redis_port: Some(REDIS_PORT),
+            }),
             console: fleet::Kind::Sync,
             dns_names: Vec::new(),
             connection_secrets: Vec::new(),
@@ -163,6 +168,7 @@ impl Kind for SyncClusters {
         let now = view.map(|view| Members::new(&view, &last, obj.spec.replicas)).unwrap_or_default();
         SyncClusterStatus {
             tls: security::status(&seen.members),
+            open: Self::secured(obj, seen).is_some_and(|secured| secured.is_open()),
             backup: before.backup.clone(),
             activity: before.activity,
             observed_generation: generation,

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use axum::http::Method;
 use maud::{Markup, html};
+use quartet_client::Credentials;
 use quartet_input::text::in_url;
 
 use crate::api::Failure;
-use crate::fleet::{Detail, Resource};
+use crate::fleet::{Detail, Members, Resource};
 use crate::page::Frame;
 
 /// Longer than the longest wait of a form.
@@ -128,7 +129,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
                 @for (at, operation) in operations.iter().enumerate() {
                     details name={ "try-" (title) } open[at == 0] {
                         summary { (operation.title) }
-                        (form(operation, resource, &members.clients))
+                        (form(operation, resource, members))
                     }
                 }
             }
@@ -143,17 +144,24 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { forms, ..Frame::new("Search locks and queues") }
 }
 
-fn form(operation: &Operation, resource: &Resource, clients: &str) -> Markup {
+fn form(operation: &Operation, resource: &Resource, members: &Members) -> Markup {
     let Operation { title, method, path, fields, question } = operation;
     html! {
-        form.request data-method=(method) data-api={ "/api" (resource.path()) "/" (path) } data-curl={ (clients) "/" (path) }
-            data-confirm=[question] {
+        form.request data-method=(method) data-api={ "/api" (resource.path()) "/" (path) } data-curl={ (members.clients) "/" (path) }
+            data-curl-options=(curl_options(&members.credentials)) data-confirm=[question] {
             div.fields { @for field in *fields { (input(field)) } }
             button { (title) }
             pre.curl title="The same request with curl" {}
             output {}
         }
     }
+}
+
+/// The page never shows the value of a token.
+fn curl_options(Credentials { ca, token }: &Credentials) -> String {
+    let ca = if ca.is_some() { " --cacert ca.crt" } else { "" };
+    let token = if token.is_some() { r#" -H "Authorization: Bearer $TOKEN""# } else { "" };
+    format!("{ca}{token}")
 }
 
 fn input(Field { name, label, kind, value }: &Field) -> Markup {

@@ -18,6 +18,7 @@ use quartet_client::{
     about::{self, Description},
     admin::AdminClient,
     moves::{CONTENTS_PATH, Contents},
+    security::{Applied, REVISION},
 };
 use serde_json::{Value, json};
 
@@ -76,7 +77,12 @@ impl Namespace {
         ]
     }
 
-    pub(super) async fn new<K: Kind>(spec: Value) -> Self {
+    /// TLS is off unless the spec has `tls`, because the simulated members speak only plain HTTP.
+    pub(super) async fn new<K: Kind>(mut spec: Value) -> Self {
+        if spec.get("tls").is_none() {
+            spec["tls"] = json!({"enabled": false});
+        }
+
         let (api, volumes) = (Api::default(), Arc::<Mutex<BTreeMap<String, Contents>>>::default());
         let classes = json!({"metadata": {}, "items": [fixture::storage_class("standard", true, true)]});
         api.put("/apis/storage.k8s.io/v1/storageclasses", classes);
@@ -111,7 +117,14 @@ impl Namespace {
             }
             std::future::ready(found.map(Json).ok_or(StatusCode::NOT_FOUND))
         };
+        // Members apply new tokens at once.
+        let secrets = api.clone();
+        let applied = move || {
+            let revision = members_file(&secrets, REVISION).unwrap_or_default();
+            std::future::ready(Json(Applied { revision }))
+        };
         let routes = Router::new()
+            .route("/v1/security", get(applied))
             .route(CONTENTS_PATH, get(contents))
             .route(about::PATH, get(describe))
             .fallback(answer);
@@ -170,8 +183,7 @@ impl Namespace {
 
     /// A file of the members' Secret.
     pub(super) fn file(&self, name: &str) -> Option<String> {
-        let admin = self.api.get(&format!("{CORE}/secrets/demo-admin"))?;
-        Files::of(&serde_json::from_value(admin).unwrap()).get(name).map(str::to_owned)
+        members_file(&self.api, name)
     }
 
     pub(super) fn all(&self, part: &str) -> BTreeMap<String, Value> {
@@ -242,6 +254,11 @@ impl Namespace {
             create("pods", pod, &spec["template"], running);
         }
     }
+}
+
+fn members_file(api: &Api, name: &str) -> Option<String> {
+    let admin = api.get(&format!("{CORE}/secrets/demo-admin"))?;
+    Files::of(&serde_json::from_value(admin).unwrap()).get(name).map(str::to_owned)
 }
 
 pub(super) fn address(pod: &str) -> String {

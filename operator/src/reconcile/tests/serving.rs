@@ -35,7 +35,9 @@ impl Namespace {
 
     pub(super) async fn serving_galera(spec: &Value) -> Self {
         let model = galera_cluster::fixture::cluster().with_spec(|spec| spec.replicas = 1).settled();
-        let namespace = Self::new::<GaleraClusters>(json!(model.resource.spec)).await;
+        let mut stored = model.resource.spec.clone();
+        stored.common.tls.enabled = false;
+        let namespace = Self::new::<GaleraClusters>(json!(stored)).await;
         namespace.answer(MEMBER, &json!(model.reports()[&0]));
         namespace.start(spec).await
     }

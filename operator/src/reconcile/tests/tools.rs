@@ -10,10 +10,7 @@ use quartet_crds::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    namespace::{CORE, Namespace},
-    resource::{CHILD, REVISIONS, SECRET, cluster, set_spec, settle},
-};
+use super::resource::{CHILD, REVISIONS, SECRET, cluster, set_spec, settle};
 use crate::{
     fixture::{Cluster, Model},
     galera_cluster,
@@ -134,11 +131,13 @@ fn judged(not_ready: Option<Reason>, holding: &[(Type, Reason)]) -> String {
 }
 
 #[test]
-fn a_ready_resource_with_a_problem_is_degraded_unless_a_migration_repairs_it() {
+fn a_ready_resource_with_a_problem_is_degraded_unless_that_would_hold_up_its_cure() {
     let is_passed = |reason: &Reason| judged(None, &[(Type::Degraded, *reason)]) != "Degraded";
     let passed: Vec<_> = Reason::ALL.iter().copied().filter(is_passed).collect();
-    assert_eq!(passed, [Reason::TablesNotReplicated]);
-    assert_eq!(judged(None, &[(Type::Degraded, Reason::TablesNotReplicated)]), "Healthy");
+    assert_eq!(passed, [Reason::TablesNotReplicated, Reason::Unauthenticated]);
+    for reason in passed {
+        assert_eq!(judged(None, &[(Type::Degraded, reason)]), "Healthy", "{reason}");
+    }
 }
 
 #[test]
@@ -170,26 +169,6 @@ fn a_missing_secret_is_degraded_only_once_it_is_stalled() {
         assert_eq!(judged(Some(missing), &[degraded]), "Progressing", "{problem}");
         assert_eq!(judged(Some(missing), &[degraded, (Type::Stalled, missing)]), "Degraded", "{problem}");
     }
-}
-
-/// The Service of an earlier release gets the protocol, too.
-#[tokio::test]
-async fn the_legacy_port_declares_its_protocol_without_a_restart() {
-    let namespace = Namespace::serving_galera(&json!({})).await;
-    let path = format!("{CORE}/services/demo");
-    let legacy = || namespace.api.get(&path).unwrap()["spec"]["ports"][1].clone();
-    namespace.api.edit(&path, |service| {
-        service["spec"]["ports"][1].as_object_mut().unwrap().remove("appProtocol");
-    });
-    let specs = |kind: &str| -> Vec<Value> {
-        namespace.all(kind).into_values().map(|mut workload| workload["spec"].take()).collect()
-    };
-    let workloads = || [namespace.pod_uids(), specs("/statefulsets/"), specs("/deployments/")];
-    let before = workloads();
-
-    namespace.settle().await;
-    assert_eq!((&legacy()["name"], &legacy()["appProtocol"]), (&json!("legacy"), &json!("tcp")));
-    assert_eq!(workloads(), before);
 }
 
 #[tokio::test]
