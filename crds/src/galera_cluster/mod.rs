@@ -38,7 +38,7 @@ pub use status::{
         name = "PRIMARY",
         type_ = "string",
         json_path = ".status.primary",
-        description = "The member that the Service NAME-writer leads to."
+        description = "The writer: the member that port 3306 leads to."
     ),
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
@@ -53,7 +53,7 @@ pub use status::{
     validation = common::only_for_sharded_database("restore", "follow"),
     validation = common::import_only_at_creation(),
     validation = Rule::new("!self.tls.enabled || self.sst.lowerAscii() != 'rsync'")
-        .message("sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed"),
+        .message("sst: rsync cannot be encrypted; use mariabackup, or set tls.enabled: false"),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
         .message("storage.size must be at least 512Mi: MariaDB needs some of it for its own files"),
     validation = Rule::new(
@@ -93,10 +93,10 @@ pub struct GaleraClusterSpec {
     )]
     #[schemars(length(max = 16384))]
     pub config: String,
-    /// The Service in front of all members, `NAME`.
+    /// The Service `NAME`. Its port 3306 leads to the writer, and its port 3300 to all members.
     #[serde(default)]
     pub service: OuterService,
-    /// The Service that leads to one member, `NAME-writer`.
+    /// The Service `NAME-writer`, which leads only to the writer.
     #[serde(default)]
     pub writer_service: OuterService,
     /// Databases to create. Removing an entry does not drop the database.
@@ -111,7 +111,7 @@ pub struct GaleraClusterSpec {
     pub users: Vec<User>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<common::Import>,
-    /// How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and is refused with `tls`.
+    /// How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and needs `tls.enabled: false`.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub sst: Sst,
     /// If true, members compare their rows in the background, and the condition `Degraded` names tables that differ.
@@ -187,7 +187,7 @@ pub struct ProxySpec {
     #[schemars(range(min = 1, max = 8))]
     #[x_kube(validation = Rule::new("self >= 1 && self <= 8").message("proxy.replicas must be between 1 and 8"))]
     pub replicas: i32,
-    /// Load balancing of connections.
+    /// How port 3300 balances connections over the members.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub balance: Balance,
     /// How long new connections wait for a free member, 10s to 10m. Default: they fail at once. If it is longer than a restart

@@ -51,7 +51,7 @@ pub struct GaleraClusterStatus {
     /// Ready members of all members: `3/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_summary: Option<String>,
-    /// Member that the Service `NAME-writer` leads to.
+    /// The writer: the member that port 3306 leads to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
     /// Version of MariaDB. During an upgrade, the oldest one.

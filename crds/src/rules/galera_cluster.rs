@@ -39,6 +39,12 @@ fn another_version_is_refused() {
 }
 
 #[test]
+fn rsync_needs_tls_to_be_turned_off() {
+    KIND.refuses(&json!({"sst": "rsync"}), "set tls.enabled: false");
+    KIND.accepts(&json!({"sst": "rsync", "tls": {"enabled": false}}));
+}
+
+#[test]
 fn a_volume_holds_mariadb() {
     KIND.refuses(&json!({"storage": {"size": "256Mi"}}), "storage.size must be at least 512Mi");
 }

@@ -94,7 +94,7 @@ pub(crate) struct GaleraProxy {
     /// Path of HAProxy
     #[arg(long, env = "QUARTET_HAPROXY", default_value = "/usr/sbin/haproxy")]
     pub(crate) haproxy: PathBuf,
-    /// Address for probes
+    /// Address for probes; clients connect to the same IP address
     #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8200")]
     pub(crate) http: SocketAddr,
 }

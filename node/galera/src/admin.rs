@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use quartet_client::admin::MEMBERS;
 use quartet_client::galera::{Bootstrap, Drain, FullReport, Report};
 use quartet_serve::body::{self, Body};
@@ -17,7 +17,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::manager::{Answer, Command, Published};
 use crate::peers::Peers;
-use crate::unreplicated::sequences::Repeating;
 
 #[derive(Debug)]
 struct Admin {
@@ -45,11 +44,7 @@ pub fn router(
 /// An older status is not returned, because the operator must not base decisions on it.
 const FRESH: Duration = Duration::from_secs(5);
 
-async fn member(
-    State(admin): State<Arc<Admin>>,
-    sequences: Option<Extension<watch::Receiver<Repeating>>>,
-    headers: HeaderMap,
-) -> Result<Json<Report>, Refusal> {
+async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<Report>, Refusal> {
     if let Some(members) = headers.get(MEMBERS).and_then(|members| members.to_str().ok()) {
         admin.peers.set_addresses(members);
     }
@@ -61,7 +56,6 @@ async fn member(
     let differing_tables = published.findings.differing.clone();
     let mut report = Report::default();
     report.full = FullReport { member: published.member.clone(), differing_tables };
-    report.repeating_sequences = sequences.and_then(|sequences| sequences.borrow().clone());
     report.rotates_ports = true;
     Ok(Json(report))
 }

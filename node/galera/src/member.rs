@@ -13,10 +13,8 @@ pub struct Published {
     pub member: MemberReport,
     pub peer: PeerReport,
     pub route: Route,
-    /// The same for clients of the writer Service.
+    /// The same for the writer's clients.
     pub writer: Route,
-    /// It is the writer, or a standby for it.
-    pub takes_writers: bool,
     /// Why the pod should be restarted.
     pub hung: Option<String>,
     /// The server's last status. None if it is outdated.

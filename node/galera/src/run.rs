@@ -179,7 +179,6 @@ struct Routes {
     for_members: Router,
     for_operator: Router,
     samples: watch::Receiver<statistics::Samples>,
-    sequences: watch::Receiver<Option<Vec<String>>>,
 }
 
 /// Returns the tasks in the order in which they are aborted.
@@ -196,8 +195,7 @@ fn start_tasks(shared: &Shared, parts: TaskParts) -> Result<(Vec<JoinHandle<()>>
     };
     let comparing = tokio::spawn(comparison.run(findings));
 
-    let (found_sequences, sequences) = watch::channel(None::<Vec<String>>);
-    let repairing = tokio::spawn(members.clone().run(library, found_sequences));
+    let repairing = tokio::spawn(members.clone().run(library));
     let for_members = members
         .router()
         .merge(compare::router(&members.options, Arc::clone(&members.volume)))
@@ -215,7 +213,7 @@ fn start_tasks(shared: &Shared, parts: TaskParts) -> Result<(Vec<JoinHandle<()>>
 
     let mut tasks = vec![comparing, repairing, measuring, importing, searching, checking];
     tasks.extend(archiving);
-    Ok((tasks, Routes { for_members, for_operator, samples, sequences }))
+    Ok((tasks, Routes { for_members, for_operator, samples }))
 }
 
 fn backup_routes(
@@ -239,7 +237,7 @@ fn backup_routes(
 
 /// Also returns the sender that tells the operator's port which revision of the certificates the server has.
 fn serve(ports: Ports, shared: &Shared, routes: Routes) -> ([Server; 2], watch::Sender<String>) {
-    let Routes { for_members, for_operator, samples, sequences } = routes;
+    let Routes { for_members, for_operator, samples } = routes;
     let Unreplicated { options, published, .. } = &shared.members;
 
     let admin = admin::router(
@@ -248,8 +246,7 @@ fn serve(ports: Ports, shared: &Shared, routes: Routes) -> ([Server; 2], watch::
         shared.commands.clone(),
         shared.peers.clone(),
         for_operator,
-    )
-    .layer(Extension(sequences));
+    );
     let service = service::router(published.clone(), shared.proxies.clone(), options.security.clone())
         .layer(Extension(samples))
         .layer(Extension(shared.health.findings.clone()))

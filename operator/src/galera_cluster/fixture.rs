@@ -52,7 +52,8 @@ pub(crate) struct Galera {
     /// Tables of each member that are not replicated.
     pub(crate) local_tables: BTreeMap<u16, Vec<String>>,
     pub(crate) differing_tables: BTreeSet<String>,
-    pub(crate) repeating_sequences: Option<BTreeSet<String>>,
+    /// The writer has not applied all earlier transactions.
+    pub(crate) writer_catches_up: bool,
     /// Errors of servers that run without `spec.config`.
     pub(crate) config_errors: BTreeMap<u16, String>,
     pub(crate) messages: BTreeMap<u16, String>,
@@ -113,7 +114,7 @@ struct Server {
 
 /// A new resource that was not reconciled yet: three members, one database and its user.
 pub(crate) fn cluster() -> Cluster {
-    let spec = GaleraClusterSpec {
+    let mut spec = GaleraClusterSpec {
         databases: vec![Database { name: "beauty".to_owned(), init_sql: None }],
         users: vec![User {
             name: "app".to_owned(),
@@ -123,6 +124,9 @@ pub(crate) fn cluster() -> Cluster {
         }],
         ..GaleraClusterSpec::default()
     };
+    // The model issues no certificates, so the members would restart to turn TLS off.
+    spec.common.tls.enabled = false;
+
     let galera = Galera {
         user_secrets: BTreeMap::new(),
         import: None,
@@ -139,7 +143,7 @@ pub(crate) fn cluster() -> Cluster {
         flow_control: BTreeMap::new(),
         local_tables: BTreeMap::new(),
         differing_tables: BTreeSet::new(),
-        repeating_sequences: None,
+        writer_catches_up: false,
         config_errors: BTreeMap::new(),
         messages: BTreeMap::new(),
         bootstraps: 0,
@@ -177,7 +181,6 @@ impl Model for Galera {
     fn seen(cluster: &Cluster) -> LiveCluster {
         LiveCluster {
             differing_tables: cluster.own.differing_tables.clone(),
-            repeating_sequences: cluster.own.repeating_sequences.clone(),
             members: cluster.members(),
             reports: cluster.reports(),
             rotating_ports: cluster.reports().into_keys().collect(),

@@ -45,12 +45,12 @@ pub const LABEL: &str = "galeracluster";
 pub const MEMBER: &str = "member";
 pub const PROXY: &str = "proxy";
 
-/// MariaDB's protocol, on members and proxies.
+/// MariaDB's protocol. On the proxies, it leads to the writer.
 pub const CLIENT_PORT: u16 = 3306;
-/// On the proxies: all connections go to one member.
+/// On the proxies: the target of the Service `NAME-writer`.
 pub const WRITER_PORT: u16 = 3307;
-/// An additional port of the clients' Service, for compatibility with the system that Quartet replaces.
-pub const LEGACY_PORT: u16 = 3300;
+/// On the proxies and the clients' Service: connections are balanced over all members.
+pub const BALANCED_PORT: u16 = 3300;
 /// The proxies' statistics page.
 pub const STATS_PORT: u16 = 8404;
 /// Galera's group communication.

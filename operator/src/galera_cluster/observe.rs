@@ -38,8 +38,6 @@ pub struct LiveCluster {
     pub reports: BTreeMap<u16, MemberReport>,
     /// Tables whose rows differ between members.
     pub differing_tables: BTreeSet<String>,
-    /// Sequences of which several members can return the same value. None if no member has looked.
-    pub repeating_sequences: Option<BTreeSet<String>>,
     /// The members that report that they use only the rotated ports for full copies.
     pub rotating_ports: BTreeSet<u16>,
     pub proxy: Option<Deployment>,
@@ -119,13 +117,11 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     } else {
         None
     };
-    let sequences: Vec<_> = reports.values().filter_map(|it| it.repeating_sequences.clone()).collect();
     Ok(LiveCluster {
         import_differences: import.as_ref().and_then(|report| report.differences.clone()),
         import: import.map(|report| report.progress),
         members,
         differing_tables: reports.values().flat_map(|it| it.full.differing_tables.clone()).collect(),
-        repeating_sequences: (!sequences.is_empty()).then(|| sequences.into_iter().flatten().collect()),
         rotating_ports: reports
             .iter()
             .filter(|(_, it)| it.rotates_ports)

@@ -17,14 +17,13 @@ use quartet_crds::{
 };
 
 use super::{
-    GaleraClusters, LABEL, LiveCluster, MEMBER, import,
+    BALANCED_PORT, GaleraClusters, LABEL, LiveCluster, MEMBER, import,
     plan::{self, ClusterView, resync, schema_reports},
     user_secrets,
 };
 use crate::{
     children::Parent,
     members::pods::is_ready,
-    names,
     plan::list,
     reconcile::Verdict,
     spec::faults::fault,
@@ -75,7 +74,6 @@ pub fn status(
     };
     let (import, importing) = import::report(obj, seen, inputs.now).unzip();
     observed.extend(importing);
-    observed.extend(writer_required(obj, seen));
     let generation = obj.metadata.generation;
     let mut after = GaleraClusterStatus {
         tls: crate::security::status(&seen.members),
@@ -95,25 +93,12 @@ pub fn status(
         ..GaleraClusterStatus::default()
     };
     after.conditions.retain(|it| after.import.is_some() || it.type_ != Type::Importing.as_str());
-    if seen.repeating_sequences.as_ref().is_some_and(BTreeSet::is_empty) {
-        after.conditions.retain(|it| it.type_ != Type::WriterRequired.as_str());
-    }
+    // Remove after 0.8: only 0.7.0 sets this condition.
+    after.conditions.retain(|condition| condition.type_ != "WriterRequired");
     if let Some(view) = &view {
         members::fill(&mut after, &before, view, obj.spec.replicas);
     }
     members::limit_writes(after, &before, inputs.now)
-}
-
-/// Only a notice: such sequences work if their clients use one member.
-fn writer_required(obj: &GaleraCluster, seen: &LiveCluster) -> Option<Observation> {
-    let sequences = seen.repeating_sequences.as_ref().filter(|sequences| !sequences.is_empty())?;
-    let message = format!(
-        "Different members can return the same value of a sequence whose increment is not 0. Connect the applications \
-         that use one to the Service {}. See \"Sequences\" in docs/galera-cluster/sql.md. Such sequences: {}.",
-        names::writer(&Parent::of(obj, LABEL).name),
-        list(sequences)
-    );
-    Some(Observation::new(Type::WriterRequired, true, Reason::SequencesCanRepeat, message))
 }
 
 /// Measured against the requested size, because the volume may be a directory on a larger shared disk. False if the
@@ -220,11 +205,23 @@ impl Conditions<'_> {
             let message = "No member is Synced and ready. Check the events and logs of the pods.";
             return Observation::new(Type::Available, false, Reason::MembersUnready, message);
         }
+        if let Some(message) = self.writer_catches_up() {
+            return Observation::new(Type::Available, false, Reason::ReplicationHeldUp, message);
+        }
         if self.view.seen.ready_proxies() == 0 {
             let message = "No proxy is ready. Check the events and logs of the pods.";
             return Observation::new(Type::Available, false, Reason::ProxyUnready, message);
         }
         Observation::new(Type::Available, true, Reason::Serving, "Clients can connect.")
+    }
+
+    fn writer_catches_up(&self) -> Option<String> {
+        let next = self.view.seen.reports().find(|report| report.catches_up)?;
+        Some(format!(
+            "{} becomes the writer when it has applied all earlier transactions, such as a running ALTER TABLE. Until \
+             then, clients can connect only to port {BALANCED_PORT}.",
+            self.view.name(next.ordinal)
+        ))
     }
 
     /// The cluster does not recover without manual action.
@@ -300,7 +297,7 @@ impl Conditions<'_> {
             );
             return is(Reason::ForeignMember, with_warning(&message, true));
         }
-        if let Some(message) = self.held_up() {
+        if let Some(message) = self.writer_catches_up().or_else(|| self.held_up()) {
             return is(Reason::ReplicationHeldUp, message);
         }
         let unsynced = view.unsynced(members);

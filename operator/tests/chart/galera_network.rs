@@ -18,6 +18,7 @@ use crate::{
 
 const CLIENT: Port = Port("TCP", 3306);
 const WRITER: Port = Port("TCP", 3307);
+const BALANCED: Port = Port("TCP", 3300);
 const STATS: Port = Port("TCP", 8404);
 const GROUP: Port = Port("TCP", 4567);
 const GROUP_UDP: Port = Port("UDP", 4567);
@@ -25,8 +26,19 @@ const INCREMENTAL: Port = Port("TCP", 4568);
 const TRANSFER: Port = Port("TCP", 4563);
 const CHECKS: Port = Port("TCP", 8200);
 const ADMIN: Port = Port("TCP", 8199);
-const PORTS: [Port; 10] =
-    [CLIENT, WRITER, STATS, GROUP, GROUP_UDP, INCREMENTAL, TRANSFER, CHECKS, ADMIN, Port("TCP", 22)];
+const PORTS: [Port; 11] = [
+    CLIENT,
+    WRITER,
+    BALANCED,
+    STATS,
+    GROUP,
+    GROUP_UDP,
+    INCREMENTAL,
+    TRANSFER,
+    CHECKS,
+    ADMIN,
+    Port("TCP", 22),
+];
 
 fn cluster(name: &str) -> Valid {
     let mut cluster = GaleraCluster::new(name, GaleraClusterSpec::default());
@@ -100,8 +112,8 @@ fn intended(from: &str, to: &str) -> Vec<Port> {
     match from {
         _ if one_of_ours => vec![],
         "operator" => vec![],
-        "prometheus" => vec![CLIENT, WRITER, STATS, CHECKS],
-        _ => vec![CLIENT, WRITER, STATS],
+        "prometheus" => vec![CLIENT, WRITER, BALANCED, STATS, CHECKS],
+        _ => vec![CLIENT, WRITER, BALANCED, STATS],
     }
 }
 
@@ -125,7 +137,7 @@ fn only_the_clients_in_the_spec_reach_the_proxies() {
     for (peers, names) in clients() {
         let restricted = policies(&chart, Some(&peers));
         check_clients(&world, [&open, &restricted], &PORTS, names, |to, port| {
-            to.name.contains(" proxy") && [CLIENT, WRITER, STATS].contains(&port)
+            to.name.contains(" proxy") && [CLIENT, WRITER, BALANCED, STATS].contains(&port)
         });
     }
 }

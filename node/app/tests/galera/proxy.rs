@@ -1,13 +1,51 @@
-//! A proxy with the installed HAProxy. It listens on all addresses, so it has a network of its own.
+//! A proxy with the installed HAProxy.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::process::Command;
 
+use mysql_async::{Conn, OptsBuilder};
 use quartet_client::galera::CHECK_PORT;
-use quartet_test_support::{Process, node, until_true};
+use quartet_test_support::{Process, free_address, node, until_true};
 use serde_json::json;
 
+use super::member::Cluster;
+
+pub(super) const DEFAULT_PORT: u16 = 3306;
 const MEMBER: &str = "127.0.0.2";
+
+/// It runs until it is dropped.
+pub(super) struct Proxy {
+    pub(super) address: Ipv4Addr,
+    _process: Process,
+}
+
+impl Proxy {
+    pub(super) fn start(cluster: &Cluster) -> Self {
+        let address = free_address();
+        let folder = cluster.folder().join(address.to_string());
+        fs::create_dir(&folder).unwrap();
+
+        let mut command = Command::new("unshare");
+        command
+            .args(["--user", "--map-root-user", "--pid", "--kill-child"])
+            .arg(node().get_program())
+            .args(["galera-proxy", &format!("--http={address}:{CHECK_PORT}")])
+            .env("QUARTET_SETTINGS", cluster.folder().join("settings.json"))
+            .env("QUARTET_STATS_CREDENTIALS", &folder)
+            .env("QUARTET_RUN_DIR", &folder);
+        let mut process = Process::logged(command, folder.join("log"));
+        assert!(process.start_until("accepting clients"));
+        Self { address, _process: process }
+    }
+
+    /// As the user `app`, without TLS.
+    pub(super) async fn connect(&self, port: u16, password: &str) -> mysql_async::Result<Conn> {
+        let address = OptsBuilder::default().ip_or_hostname(self.address.to_string()).tcp_port(port);
+        Conn::new(address.prefer_socket(false).user(Some("app")).pass(Some(password)).db_name(Some("shop")))
+            .await
+    }
+}
 
 #[tokio::test]
 async fn a_proxy_raises_an_alert_for_lost_members_but_not_for_those_that_have_not_started() {

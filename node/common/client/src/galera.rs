@@ -151,9 +151,12 @@ pub struct MemberReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transferred_bytes: Option<u64>,
     pub draining: bool,
-    /// True if the single writer's clients use this member.
+    /// It is the writer, or is about to become it.
     #[serde(default)]
     pub writes: bool,
+    /// It is about to become the writer, but has been applying earlier transactions for seconds. The writer's clients wait.
+    #[serde(default)]
+    pub catches_up: bool,
     /// Operation whose permission to bootstrap this run has used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub granted: Option<Uuid>,
@@ -188,9 +191,6 @@ pub struct FullReport {
 pub struct Report {
     #[serde(flatten)]
     pub full: FullReport,
-    /// Some sequences (`database.name`) of which several members can return the same value. None if it has not looked yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub repeating_sequences: Option<Vec<String>>,
     /// It receives full copies only on the [`ROTATED_PORTS`].
     #[serde(default)]
     pub rotates_ports: bool,
@@ -251,8 +251,11 @@ pub struct PeerReport {
     /// This member can be the single writer. The one with the lowest ordinal is chosen.
     #[serde(default)]
     pub takes_writers: bool,
-    /// This member is moving its clients away, including those of the single writer. No other member becomes the writer before it
-    /// has finished.
+    /// It can be the writer, but accepts none of the writer's clients yet. Members of 0.7.0 accept them whenever they can be the
+    /// writer.
+    #[serde(default)]
+    pub stands_by: bool,
+    /// It gives up the role of the writer, and may still have the writer's clients. No other member takes over before that ends.
     #[serde(default)]
     pub hands_over: bool,
     /// While it drains: the members that drain next ([`Drain`]).

@@ -20,7 +20,6 @@ impl Manager {
     /// Does background work, and kills a server that hangs or does not stop.
     pub(super) fn maintain(&mut self, now: Instant) {
         self.note_restarts(now);
-        self.note_handover(now);
         self.note_votes();
         self.continue_resync(now);
         self.close_idle_clients(now);

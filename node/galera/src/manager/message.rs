@@ -16,6 +16,7 @@ const REPLACE: &str = "if it is not needed, set the reclaim policy of its Persis
      delete this member's volume claim and pod: the member then receives a copy of the others' data";
 const TORN: &str =
     "its server was killed during a DDL statement, so this member needs a copy of another member's data";
+const CATCHES_UP: &str = "this member becomes the writer when it has applied all earlier transactions";
 
 /// The last error of a server or step.
 #[derive(Debug)]
@@ -81,7 +82,8 @@ impl Manager {
             .map(ToString::to_string);
         // The operator looks for this at the beginning.
         let plain = (serves && provider::is_missing(&self.options)).then(|| provider::MISSING.to_owned());
-        let parts = [plain, data, waiting, wait, last_error, silent, self.upgrade_error.clone()];
+        let catches_up = self.writer.report(now).catches_up.then(|| CATCHES_UP.to_owned());
+        let parts = [plain, data, waiting, wait, catches_up, last_error, silent, self.upgrade_error.clone()];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }

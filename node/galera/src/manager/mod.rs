@@ -115,6 +115,8 @@ enum Event {
     /// The number of appliers of this run, if they are deadlocked at this position.
     AppliersChecked(Uuid, Option<Position>, Result<Option<u32>, SqlError>),
     AppliersRestored(Result<(), SqlError>),
+    /// The causal read of a future writer, which began at this time.
+    CaughtUp(Instant, Result<(), SqlError>),
 }
 
 /// The meaning of Galera's inconsistency mark on the data, depending on how the last server ended.
@@ -319,6 +321,7 @@ impl Manager {
             Event::Sampled(run, sample) => self.sampled(Instant::now(), run, sample),
             Event::AppliersChecked(run, position, found) => self.appliers_checked(run, position, found),
             Event::AppliersRestored(result) => self.appliers_restored(result),
+            Event::CaughtUp(began, result) => self.caught_up(began, result),
         }
     }
 
@@ -356,9 +359,10 @@ impl Manager {
     }
 
     fn publish(&mut self) {
-        let published = Arc::new(self.to_publish(Instant::now()));
+        let now = Instant::now();
+        self.update_writer(now);
+        let published = Arc::new(self.to_publish(now));
         self.inform_health(published.at, published.status.as_ref());
-        self.writer.is_candidate = published.takes_writers;
         let before = self.published.send_replace(Arc::clone(&published)).route;
         if published.route != before {
             tracing::info!(?before, now = ?published.route, "the routing of clients has changed");

@@ -46,7 +46,6 @@ impl Published {
             peer,
             route: Route::No,
             writer: Route::No,
-            takes_writers: false,
             hung: None,
             status: None,
             member_name,
@@ -80,8 +79,8 @@ impl Manager {
         let (free, total) = self.volume.room().unwrap_or_default();
         let route = self.route(now, response.as_ref(), sst);
         published.route = if self.restarts_next(now, queue) { route.without_new_clients() } else { route };
-        let writer = self.writer_role(now, route, self.draining.leaving(now).filter(|_| running.is_some()));
-        (published.writer, published.takes_writers) = (writer.route, writer.is_candidate);
+        let writer = self.writer.report(now);
+        published.writer = writer.route;
         let prompt = running
             .and_then(|running| running.poller.unresponsive_for(now))
             .is_some_and(|still| still <= PROMPT);
@@ -109,7 +108,8 @@ impl Manager {
             serves: route == Route::Serve,
             prompt,
             applies_schema: self.schema.runs_init_sql(),
-            takes_writers: writer.stays_candidate(route),
+            takes_writers: writer.takes_writers,
+            stands_by: writer.stands_by,
             hands_over: writer.hands_over,
             next: self.draining.next(now).to_vec(),
             deserted: draining && self.draining.clients() == Some(0),
@@ -146,6 +146,7 @@ impl Manager {
             transferred_bytes: self.received_bytes().filter(|_| state == MemberState::Joining),
             draining,
             writes: writer.writes,
+            catches_up: writer.catches_up,
             granted: self.granted,
             schema: self.schema.report(),
             tables_not_replicated: self.tables.not_replicated(),

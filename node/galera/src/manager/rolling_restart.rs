@@ -100,7 +100,6 @@ mod tests {
             it.manager.peers.add_report(other);
             let published = it.manager.to_publish(Instant::now());
             assert!(published.peer.serves, "the member can serve clients");
-            assert_eq!(published.writer, Route::Serve);
             published.route
         };
         assert_eq!(route(&[2], [false, true]), Route::Yield);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quartet_client::galera::{Balance, CHECK_PORT, Settings};
 
-use super::{POOL_PORT, STATS_PORT, WRITER_PORT};
+use super::{POOL_PORT, STATS_PORT, WRITER_PORTS};
 use crate::proxies::CONNECTIONS_HEADER;
 
 pub(super) const POOL: &str = "members";
@@ -55,6 +55,7 @@ pub(super) struct Config<'a> {
     /// Without credentials there is no statistics page.
     pub(super) credentials: Option<&'a Credentials>,
     pub(super) run_dir: &'a Path,
+    pub(super) listen_address: IpAddr,
     pub(super) threads: usize,
     pub(super) connections_max: u64,
     /// Whether to accept clients. HAProxy does so only after all members have been checked.
@@ -122,9 +123,11 @@ impl Config<'_> {
         text += &self.pool();
         text += &self.writer();
         if self.listens {
-            text += &frontend(POOL_FRONTEND, POOL_PORT, POOL);
-            text += &frontend(WRITER_FRONTEND, WRITER_PORT, WRITER);
-            text += &self.credentials.map(statistics).unwrap_or_default();
+            text += &self.frontend(POOL_FRONTEND, &[POOL_PORT], POOL);
+            text += &self.frontend(WRITER_FRONTEND, &WRITER_PORTS, WRITER);
+            if let Some(credentials) = self.credentials {
+                text += &statistics((self.listen_address, STATS_PORT).into(), credentials);
+            }
         }
         text
     }
@@ -213,6 +216,14 @@ defaults
         text
     }
 
+    fn frontend(&self, name: &str, ports: &[u16], backend: &str) -> String {
+        let mut text = format!("\nfrontend {name}\n    default_backend {backend}\n");
+        for port in ports {
+            line(&mut text, format_args!("bind {}", SocketAddr::new(self.listen_address, *port)));
+        }
+        text
+    }
+
     fn servers(&self) -> impl Iterator<Item = (String, SocketAddr)> {
         self.addresses.iter().enumerate().map(|(ordinal, address)| {
             (server_name(self.settings, ordinal), SocketAddr::new(server_address(*address), MYSQL_PORT))
@@ -228,18 +239,14 @@ fn queue(text: &mut String, seconds: u64) {
     line(text, format_args!("server {WAITING} {NOWHERE}:{MYSQL_PORT} backup no-check"));
 }
 
-fn frontend(name: &str, port: u16, backend: &str) -> String {
-    format!("\nfrontend {name}\n    bind :{port}\n    default_backend {backend}\n")
-}
-
-fn statistics(credentials: &Credentials) -> String {
+fn statistics(address: SocketAddr, credentials: &Credentials) -> String {
     format!(
         "
 userlist statistics
     user {username} insecure-password {password}
 
 frontend statistics
-    bind :{STATS_PORT}
+    bind {address}
     mode http
     timeout client 30s
     timeout http-request 5s
@@ -301,6 +308,7 @@ mod tests {
             addresses: &addresses,
             credentials: Some(&credentials),
             run_dir,
+            listen_address: Ipv4Addr::UNSPECIFIED.into(),
             threads: 2,
             connections_max: 4000,
             listens: true,
@@ -361,7 +369,7 @@ mod tests {
         assert!(lines(&text, "bind").is_empty(), "{text}");
         assert_eq!(lines(&text, "server ").len(), 7);
         let text = render(&settings(3), |_| ());
-        assert_eq!(lines(&text, "bind"), ["bind :3306", "bind :3307", "bind :8404"]);
+        assert_eq!(lines(&text, "bind"), [3300, 3306, 3307, 8404].map(|port| format!("bind 0.0.0.0:{port}")));
     }
 
     #[test]
@@ -385,7 +393,7 @@ mod tests {
     #[test]
     fn without_credentials_there_is_no_statistics_page() {
         let text = render(&settings(3), |config| config.credentials = None);
-        assert_eq!(lines(&text, "bind"), ["bind :3306", "bind :3307"]);
+        assert!(!text.contains("statistics") && !text.contains(":8404"), "{text}");
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON";
 /// Precedes such a statement. The other members repeat it without the session, and no setting keeps it out of their slow logs.
 /// Debezium reads only a number here, not `OFF`.
 pub(crate) const UNLOGGED_EVERYWHERE: &str = "SET STATEMENT slow_query_log = 0 FOR";
+/// A causal read: it waits until the server has applied all that any member had committed before.
+pub(crate) const CATCH_UP: &str = "SET wsrep_sync_wait = 1; START TRANSACTION; COMMIT";
 /// Timeout of steps that are better left out than done late.
 pub const QUICK: Duration = Duration::from_millis(800);
 /// Timeout of logins, and of statements that the server answers from memory. Only an overloaded server is that late, and

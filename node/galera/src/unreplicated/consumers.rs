@@ -21,12 +21,11 @@ use super::Unreplicated;
 use crate::binlog::{Event, Events, FIRST_OFFSET, Gtid};
 use crate::peers::requests::Failure;
 use crate::server::id;
-use crate::server::sql::disconnect;
+use crate::server::sql::{CATCH_UP, disconnect};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// The server's ID equals the cluster's domain: see `server/id.rs`.
 const END: &str = "SELECT @@GLOBAL.server_id, @@gtid_binlog_pos LIMIT 1";
-const CATCH_UP: &str = "SET wsrep_sync_wait = 1; START TRANSACTION; COMMIT";
 
 /// The last GTID of each domain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -31,7 +31,6 @@ use crate::server::sql::{Sql, WRITE_TIMEOUT};
 use crate::volume::Volume;
 use ddl::outcome::{self, Outcomes};
 use ddl::{history, rows};
-use sequences::Repeating;
 
 const TICK: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,11 +78,11 @@ impl Unreplicated {
     }
 
     /// Never ends.
-    pub(crate) async fn run(self, library: UnixListener, sequences: watch::Sender<Repeating>) {
+    pub(crate) async fn run(self, library: UnixListener) {
         tokio::join!(
             self.answer_library(library),
             self.keep_events(),
-            self.keep_sequences(&sequences),
+            self.keep_sequences(),
             self.keep_voting(),
             self.keep_gaps(),
             self.keep_sessions()
@@ -104,12 +103,12 @@ impl Unreplicated {
         }
     }
 
-    async fn keep_sequences(&self, report: &watch::Sender<Repeating>) {
+    async fn keep_sequences(&self) {
         let (mut ahead, mut warning) = (Vec::new(), Warning::default());
         loop {
             self.next_tick().await;
             let start = Instant::now();
-            warning.is_ok("check sequences", self.check_sequences(&mut ahead, report).await);
+            warning.is_ok("check sequences", self.check_sequences(&mut ahead).await);
             sleep((SEQUENCES_PAUSE * start.elapsed()).clamp(SEQUENCES_INTERVAL, SEQUENCES_PAUSE_MAX)).await;
         }
     }

@@ -5,14 +5,13 @@
 //! later, and backups and the archive store what each member has reserved.
 //!
 //! That holds for the increment 0, with which each member has its own values. With any other, Galera does not detect that
-//! two members have taken the same value. Such sequences work through one member, so they are only reported.
+//! two members have taken the same value. Such sequences work only through the writer.
 
 use std::collections::BTreeMap;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, from_row_opt};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::peers::requests::Failure;
@@ -27,16 +26,6 @@ const NAMES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TAB
 const REPLACED: [u16; 3] = [NO_SUCH_TABLE, IS_VIEW, 1054];
 /// Each of up to seven members rounds a replicated value up to one of its own.
 const ROUNDING_MAX: i128 = 14;
-const REPORTED_MAX: usize = 20;
-
-/// The sequences (`database.name`) of which several members can return the same value. None before the first search.
-pub(crate) type Repeating = Option<Vec<String>>;
-
-#[derive(Default)]
-struct Sequences {
-    reservations: Vec<Reservation>,
-    repeating: Vec<String>,
-}
 
 /// How far one member has reserved the values of a sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,31 +93,19 @@ impl Unreplicated {
     }
 
     pub(super) async fn own_reservations(&self) -> Result<Vec<Reservation>, SqlError> {
-        Ok(self.own_sequences().await?.reservations)
-    }
-
-    /// Reports the sequences that can repeat values, and replicates the reservations of the others.
-    pub(super) async fn check_sequences(
-        &self,
-        ahead: &mut Vec<Reservation>,
-        report: &watch::Sender<Repeating>,
-    ) -> Result<(), Failure> {
-        let before = std::mem::take(ahead);
-        let Sequences { reservations, mut repeating } = self.own_sequences().await?;
-        repeating.truncate(REPORTED_MAX);
-        report.send_replace(Some(repeating));
-
-        if !reservations.is_empty() {
-            *ahead = self.replicate_reservations(&before).await?;
-        }
-        Ok(())
-    }
-
-    async fn own_sequences(&self) -> Result<Sequences, SqlError> {
         let mut connection = Account::Reader.connect(&self.sql).await?;
         let found = within(READ_TIMEOUT, select(&mut connection, self.options.ordinal)).await;
         disconnect(connection).await;
         found
+    }
+
+    /// `ahead`: the reservations that another member lacked at the last check.
+    pub(super) async fn check_sequences(&self, ahead: &mut Vec<Reservation>) -> Result<(), Failure> {
+        let before = std::mem::take(ahead);
+        if !self.own_reservations().await?.is_empty() {
+            *ahead = self.replicate_reservations(&before).await?;
+        }
+        Ok(())
     }
 
     /// Writes the rows again that another member lacks now, and lacked `before`. Returns all that one lacks now.
@@ -153,14 +130,14 @@ impl Unreplicated {
 }
 
 /// Without a cache, each transaction that uses a value writes the row. Galera allows a cache only with the increment 0.
-async fn select(connection: &mut Conn, member: u16) -> Result<Sequences, Error> {
+async fn select(connection: &mut Conn, member: u16) -> Result<Vec<Reservation>, Error> {
     connection
         .query_drop("SET NAMES utf8mb4, lock_wait_timeout = 4, sql_select_limit = 18446744073709551615")
         .await?;
-    let mut found = Sequences::default();
+    let mut found = Vec::new();
     for (database, name) in connection.query::<(String, String), _>(NAMES).await? {
         let query = format!(
-            "SELECT cycle_count, next_not_cached_value, increment <> 0, cache_size > 1 FROM {}.{} {NO_VIEW} LIMIT 1",
+            "SELECT cycle_count, next_not_cached_value, increment = 0 AND cache_size > 1 FROM {}.{} {NO_VIEW} LIMIT 1",
             identifier(&database),
             identifier(&name)
         );
@@ -169,12 +146,8 @@ async fn select(connection: &mut Conn, member: u16) -> Result<Sequences, Error> 
             row => row?,
         };
         // Other types of values also come from a table that has taken the name.
-        match row.map(from_row_opt) {
-            Some(Ok((_, _, true, _))) => found.repeating.push(format!("{database}.{name}")),
-            Some(Ok((cycle, next, false, true))) => {
-                found.reservations.push(Reservation { member, database, name, cycle, next });
-            }
-            _ => {}
+        if let Some(Ok((cycle, next, true))) = row.map(from_row_opt) {
+            found.push(Reservation { member, database, name, cycle, next });
         }
     }
     Ok(found)

@@ -9,8 +9,8 @@ use quartet_client::{
 };
 
 use super::super::{
-    CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, PROXY, STATS_PORT, WRITER_PORT,
-    validate::Valid,
+    BALANCED_PORT, CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, PROXY, STATS_PORT,
+    WRITER_PORT, validate::Valid,
 };
 use crate::{
     children::network::{allow_from, allow_to, clients, operator, pods, policy, prometheus, tcp, udp},
@@ -75,7 +75,8 @@ pub(crate) fn with_source(mut policy: NetworkPolicy, port: Option<u16>) -> Netwo
 /// Clients may also open the statistics page, which requires a password.
 pub fn proxies(valid: &Valid) -> NetworkPolicy {
     let members = pods(valid.parent.selector(Some(MEMBER)));
-    let clients = clients(&valid.spec.common, vec![tcp(CLIENT_PORT), tcp(WRITER_PORT), tcp(STATS_PORT)]);
+    let ports = [CLIENT_PORT, WRITER_PORT, BALANCED_PORT, STATS_PORT];
+    let clients = clients(&valid.spec.common, ports.map(tcp).into());
     let checks = allow_from(Some(vec![prometheus()]), vec![tcp(CHECK_PORT)]);
     let ingress = clients.into_iter().chain([checks]).collect();
     let egress = vec![allow_to(Some(vec![members]), vec![tcp(CLIENT_PORT), tcp(CHECK_PORT)])];

@@ -10,7 +10,7 @@ use k8s_openapi::{
 use quartet_client::galera::CHECK_PORT;
 
 use super::{
-    super::{CLIENT_PORT, PROXY, STATS_PORT, WRITER_PORT, validate::Valid},
+    super::{BALANCED_PORT, CLIENT_PORT, PROXY, STATS_PORT, WRITER_PORT, validate::Valid},
     SETTINGS, user,
 };
 use crate::{
@@ -18,6 +18,8 @@ use crate::{
     names,
 };
 
+/// The name of [`BALANCED_PORT`].
+pub(super) const BALANCED: &str = "balanced";
 const CREDENTIALS: &str = "/etc/quartet/stats";
 const RUN: &str = "/run/haproxy";
 /// Longer than the proxy continues to serve after SIGTERM.
@@ -82,6 +84,7 @@ fn proxy(valid: &Valid) -> Container {
         ports: Some(vec![
             port("mysql", CLIENT_PORT),
             port("writer", WRITER_PORT),
+            port(BALANCED, BALANCED_PORT),
             port("stats", STATS_PORT),
             port("checks", CHECK_PORT),
         ]),

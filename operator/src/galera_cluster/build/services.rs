@@ -1,13 +1,18 @@
-//! Builds the Services: for clients, for clients that need a single writer, for the proxies' statistics, and a headless
-//! one for the members.
+//! Builds the Services: two for clients, one for the proxies' statistics, and a headless one for the members.
 
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::{
+    api::core::v1::{Pod, Service, ServicePort},
+    apimachinery::pkg::util::intstr::IntOrString,
+};
 use quartet_client::{admin, galera::CHECK_PORT};
 use quartet_crds::common::OuterService;
 
-use super::super::{
-    CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LEGACY_PORT, MEMBER, PROXY, STATS_PORT, WRITER_PORT,
-    validate::Valid,
+use super::{
+    super::{
+        BALANCED_PORT, CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, MEMBER, PROXY, STATS_PORT, WRITER_PORT,
+        validate::Valid,
+    },
+    proxy::BALANCED,
 };
 use crate::{
     children::services::{exposed, headless, port, service, to},
@@ -19,13 +24,29 @@ fn outer(valid: &Valid, name: String, ports: Vec<ServicePort>, asked: &OuterServ
     exposed(service(&valid.parent, name, valid.parent.selector_labels(Some(PROXY)), ports), Some(asked))
 }
 
-pub fn clients(valid: &Valid) -> Service {
-    // A service mesh knows `mysql` by its name or number. On another port, it would wait for the client's first bytes to
-    // detect the protocol, but MariaDB speaks first.
-    let app_protocol = Some("tcp".to_owned());
-    let legacy = ServicePort { app_protocol, ..to("legacy", i32::from(LEGACY_PORT), CLIENT_PORT) };
-    let ports = vec![port("mysql", CLIENT_PORT), legacy];
+pub fn clients(valid: &Valid, proxies: &[Pod]) -> Service {
+    // Remove after 0.8: proxies of 0.7.0 have no such port, and balance on the clients' port.
+    let target = if proxies.iter().all(has_balanced_port) {
+        IntOrString::String(BALANCED.to_owned())
+    } else {
+        IntOrString::Int(CLIENT_PORT.into())
+    };
+    let balanced = ServicePort {
+        target_port: Some(target),
+        // A service mesh knows `mysql` by its name or number. On another port, it would wait for the client's first bytes
+        // to detect the protocol, but MariaDB speaks first.
+        app_protocol: Some("tcp".to_owned()),
+        ..port(BALANCED, BALANCED_PORT)
+    };
+
+    let ports = vec![port("mysql", CLIENT_PORT), balanced];
     outer(valid, valid.parent.name.clone(), ports, &valid.spec.service)
+}
+
+fn has_balanced_port(proxy: &Pod) -> bool {
+    let containers = proxy.spec.iter().flat_map(|spec| &spec.containers);
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.any(|port| port.name.as_deref() == Some(BALANCED))
 }
 
 pub fn writer(valid: &Valid) -> Service {

@@ -93,7 +93,7 @@ fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) 
         Child::new(stats),
         Child::new(admin(&valid.parent, seen.members.secret.as_ref(), fresh)),
         Child::new(build::services::members(valid)),
-        Child::new(build::services::clients(valid)),
+        Child::new(build::services::clients(valid, &seen.proxy_pods)),
         Child::new(build::services::writer(valid)),
         Child::new(build::services::stats(valid)),
         Child::new(build::network_policy::with_source(

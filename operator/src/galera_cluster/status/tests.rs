@@ -186,20 +186,26 @@ fn tables_whose_rows_differ_are_named() {
 }
 
 #[test]
-fn sequences_that_can_repeat_are_only_a_notice() {
+fn a_condition_that_only_the_last_release_sets_is_removed() {
     let mut cluster = cluster().settled();
-    let healthy = cluster.status().conditions;
-    cluster.own.repeating_sequences = Some(["beauty.a".to_owned(), "beauty.b".to_owned()].into());
-    let status = cluster.status();
-    let (holds, reason, message) = condition(&status, Type::WriterRequired);
-    assert_eq!((holds.as_str(), reason.as_str()), ("True", "SequencesCanRepeat"));
-    assert!(message.contains("shop-writer") && message.ends_with("beauty.a and beauty.b."), "{message}");
-    assert!(healthy.iter().all(|before| status.conditions.contains(before)));
+    let mut stored = cluster.status();
+    let healthy = stored.conditions.clone();
+    stored.conditions.push(healthy[0].clone());
+    stored.conditions.last_mut().unwrap().type_ = "WriterRequired".to_owned();
 
-    cluster.resource.status = Some(status.clone());
-    cluster.own.repeating_sequences = None;
-    assert_eq!(cluster.status().conditions, status.conditions, "no member has looked");
-
-    cluster.own.repeating_sequences = Some([].into());
+    cluster.resource.status = Some(stored);
     assert_eq!(cluster.status().conditions, healthy);
+}
+
+#[test]
+fn a_cluster_is_not_available_while_its_next_writer_catches_up() {
+    let mut cluster = cluster().settled();
+    cluster.own.writer_catches_up = true;
+
+    let status = cluster.status();
+    for (r#type, expected) in [(Type::Available, "False"), (Type::Degraded, "True")] {
+        let (holds, reason, message) = condition(&status, r#type);
+        assert_eq!((holds.as_str(), reason.as_str()), (expected, "ReplicationHeldUp"));
+        assert!(message.starts_with("shop-0 becomes the writer") && message.contains("3300"), "{message}");
+    }
 }

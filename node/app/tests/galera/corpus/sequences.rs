@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use mysql_async::prelude::Queryable;
-use quartet_client::manager::ManagerClient;
 use quartet_security::Mode;
-use quartet_test_support::until_true;
 
 use super::SPEC;
 use crate::galera::member::{Cluster, Shape};
@@ -13,24 +11,22 @@ use crate::galera::member::{Cluster, Shape};
 const MANUAL: &str = include_str!("../../../../../docs/galera-cluster/sql.md");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_manual_leads_back_from_the_increment_0_and_members_report_the_sequence() {
+async fn the_manual_leads_back_from_the_increment_0() {
     let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &SPEC).await;
     cluster.start_all().await;
     let connect = async |member| cluster.connect(member, "app", SPEC.password).await.unwrap();
     let mut clients = [connect(0).await, connect(1).await];
-    let schema = "CREATE SEQUENCE batch_seq INCREMENT BY 1 NOCACHE; CREATE TABLE orders (id BIGINT PRIMARY KEY); \
+    let schema = "CREATE TABLE orders (id BIGINT PRIMARY KEY); \
         CREATE SEQUENCE orders_seq START WITH 1 INCREMENT BY 50 NOCACHE; ALTER SEQUENCE orders_seq INCREMENT BY 0";
     clients[0].query_drop(schema).await.unwrap();
     for client in &mut clients {
         client.query_drop("SET wsrep_sync_wait = 15").await.unwrap();
         client.query_drop("INSERT INTO orders SELECT NEXTVAL(orders_seq) FROM seq_1_to_70").await.unwrap();
     }
-    report(&cluster, &["shop.batch_seq"]).await;
 
     let [writer, next_writer] = &mut clients;
     let start: u64 = writer.query_first(advice("SELECT COALESCE")).await.unwrap().unwrap();
     writer.query_drop(advice("ALTER SEQUENCE").replace("3057", &start.to_string())).await.unwrap();
-    report(&cluster, &["shop.batch_seq", "shop.orders_seq"]).await;
 
     // As with Hibernate, each value stands for the 50 numbers that end with it.
     let mut values = BTreeSet::new();
@@ -43,25 +39,10 @@ async fn the_manual_leads_back_from_the_increment_0_and_members_report_the_seque
         }
     }
     assert_eq!((values.len(), values.first()), (40, Some(&start)));
-
-    clients[0].query_drop("DROP SEQUENCE batch_seq, orders_seq").await.unwrap();
-    report(&cluster, &[]).await;
     assert_eq!(cluster.expulsions(), 0);
 }
 
 /// The manual's statement with this beginning.
 fn advice(start: &str) -> &'static str {
     MANUAL.lines().map(str::trim).find(|line| line.starts_with(start)).unwrap()
-}
-
-async fn report(cluster: &Cluster, sequences: &[&str]) {
-    for member in 0..2 {
-        let manager = ManagerClient::new(cluster.admin(member));
-        let is_reported = async || {
-            let found = manager.whole_report().await.ok().and_then(|report| report.repeating_sequences);
-            found.is_some_and(|found| found == sequences)
-        };
-        until_true("the member reports the sequences", is_reported).await;
-        assert!(manager.full_report().await.is_ok(), "released clients read the answer");
-    }
 }
