@@ -332,7 +332,7 @@ fn children(
             hibernation::wait_for_replica(plan, shard, inputs.now);
         }
         let serves = valid.generation == seen.moves.serving(&valid.spec).generation.unsigned_abs();
-        let lacks_copies = serves && streams::delays_switchover(seen, number);
+        let lacks_copies = if serves { streams::delays_switchover(valid, seen, number) } else { Some(false) };
         replay::wait(plan, valid, number, shard, lacks_copies, inputs.now);
         plan.apply.extend(restore_labels(&set, members));
         plan.apply

@@ -2,7 +2,7 @@
 //!
 //! The primary waits for that too, but not if it is `async` and its pod is deleted, and not beyond its grace period.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use quartet_client::{
     database::InstanceState,
@@ -20,15 +20,19 @@ use crate::{
 
 /// Annotation of a shard's StatefulSet: a [`ReplayWait`], until the switchover begins.
 const WAIT: &str = "quartet.dev/replay-wait";
+/// Annotation of a shard's StatefulSet: when a switchover first found no report of the primary's slots.
+const UNKNOWN_SINCE: &str = "quartet.dev/slots-unknown-since";
+/// The primary itself asks for no longer wait than this.
+const UNKNOWN_WAIT_MAX: SignedDuration = SignedDuration::from_mins(1);
 
 /// Takes the switchover of this shard out of the plan while it has to wait. `lacks_copies`: it must first wait for
-/// copies of the slots of change streams.
+/// copies of the slots of change streams. None if that is unknown.
 pub(super) fn wait(
     plan: &mut Plan,
     valid: &Valid,
     number: u16,
     shard: &Shard,
-    lacks_copies: bool,
+    lacks_copies: Option<bool>,
     now: Timestamp,
 ) -> Option<()> {
     let set = valid.shard(number).name;
@@ -47,8 +51,15 @@ pub(super) fn wait(
         plan.set_message(format!("Waiting for {awaited} before a switchover. {pod} serves meanwhile."));
         Some(())
     };
-    if lacks_copies {
+    if lacks_copies == Some(true) {
         return hold(plan, "the replicas to copy the slots of change streams".to_owned());
+    }
+    if lacks_copies.is_none() {
+        let since = annotation(shard, UNKNOWN_SINCE).and_then(|since| since.parse().ok()).unwrap_or(now);
+        plan.stateful_set(&set)?.annotations_mut().insert(UNKNOWN_SINCE.to_owned(), since.to_string());
+        if now.duration_since(since) < UNKNOWN_WAIT_MAX {
+            return hold(plan, "a report on the slots of change streams".to_owned());
+        }
     }
 
     let replicas = shard.reports.iter().filter(|(_, report)| report.state == InstanceState::Standby);
@@ -72,5 +83,9 @@ pub(super) fn wait(
 }
 
 pub(super) fn recorded(shard: &Shard) -> Option<ReplayWait> {
-    serde_json::from_str(shard.members.stateful_set.as_ref()?.annotations().get(WAIT)?).ok()
+    serde_json::from_str(annotation(shard, WAIT)?).ok()
+}
+
+fn annotation<'a>(shard: &'a Shard, key: &str) -> Option<&'a String> {
+    shard.members.stateful_set.as_ref()?.annotations().get(key)
 }

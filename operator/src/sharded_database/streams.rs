@@ -84,13 +84,14 @@ pub(super) fn is_on(valid: &Valid, seen: &Observed) -> bool {
     valid.spec.replication.keep_change_streams && seen.streams.support.allows(was_on)
 }
 
-/// Whether the primary of this serving shard asks a planned switchover to wait.
-pub(super) fn delays_switchover(seen: &Observed, number: u16) -> bool {
-    let report = || {
-        let primary = u16::try_from(seen.shards.get(usize::from(number))?.primary()?.ordinal).ok()?;
-        seen.streams.reports.get(usize::from(number))?.get(&primary)
-    };
-    report().is_some_and(|report| report.delays_switchover)
+/// Whether the primary of this serving shard asks a planned switchover to wait. None if it has not answered.
+pub(super) fn delays_switchover(valid: &Valid, seen: &Observed, number: u16) -> Option<bool> {
+    if !valid.spec.replication.keep_change_streams {
+        return Some(false);
+    }
+
+    let primary = u16::try_from(seen.shards.get(usize::from(number))?.primary()?.ordinal).ok()?;
+    Some(seen.streams.reports.get(usize::from(number))?.get(&primary)?.delays_switchover)
 }
 
 /// None if the resource must not have the condition.
@@ -161,6 +162,10 @@ fn gaps_of(
             SlotState::Invalidated => Some((
                 Reason::SlotInvalidated,
                 "the consumer has fallen too far behind, and needs a new snapshot".to_owned(),
+            )),
+            SlotState::Ended => Some((
+                Reason::SlotInvalidated,
+                "the stream has already ended with a gap, and the consumer needs a new snapshot".to_owned(),
             )),
             _ => Some((Reason::WaitingForConsumer, "the consumer must connect once".to_owned())),
         };

@@ -27,11 +27,13 @@ pub struct SlotsReport {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum SlotState {
-    /// It is valid, and is a failover slot or a finished copy.
+    /// It is a valid failover slot or a finished copy, and routers would admit its consumer on a new primary.
     Usable,
     /// PostgreSQL has given up the WAL or the rows that it needs.
     Invalidated,
-    /// It is no failover slot, or its copy is not finished.
+    /// Primary only: routers refuse its consumer, because the stream would have a gap.
+    Ended,
+    /// Its consumer has not started since the streams are kept, or its copy is not finished.
     #[serde(other)]
     Pending,
 }

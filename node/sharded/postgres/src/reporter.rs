@@ -71,6 +71,8 @@ pub(crate) struct Reporter {
     pub(crate) inputs: watch::Receiver<Inputs>,
     pub(crate) facts: watch::Receiver<Facts>,
     pub(crate) status: watch::Sender<Status>,
+    /// See [`SlotKeeper::usable_hash`](crate::streams::SlotKeeper::usable_hash).
+    pub(crate) slots_hash: watch::Receiver<u64>,
     pub(crate) fence: Fence,
     pub(crate) local: Local,
 }
@@ -246,8 +248,8 @@ impl Reporter {
         let feeds: Vec<u32> = (0..INSTANCES_MAX).filter(|ordinal| probe.feeds.contains(ordinal)).collect();
         let has_feeds = probe.has_failover_slots && !feeds.is_empty();
 
-        let report =
-            StreamsReport { is_wanted, feeds, slots_hash: probe.slots_hash, covered: facts.streams_covered };
+        let slots_hash = *self.slots_hash.borrow();
+        let report = StreamsReport { is_wanted, feeds, slots_hash, covered: facts.streams_covered };
         (is_wanted || has_feeds).then_some(report)
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use quartet_backup::Backups;
 use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
+use quartet_client::moves::SHARD_IDS;
 use quartet_security::Security;
 use quartet_serve::access::OperatorPort;
 use quartet_serve::server::{Bounded, ListenError, Server};
@@ -226,26 +227,32 @@ fn build_parts(
         counts: ArchiveCounts::default(),
     };
     let checks = Checks::open(&volume, &local, &inputs, &status, &fence);
+    let id = Id { ordinal: options.ordinal, incarnation: saved.incarnation };
+    let topology = TopologyClient::with_security(options.security.clone())?;
     let streams = SlotKeeper {
         local: local.clone(),
-        own: options.ordinal,
+        id,
+        shard: options.shard % SHARD_IDS,
+        topology: topology.clone(),
         inputs: inputs.clone(),
         facts: facts.clone(),
         status: status.clone(),
         report: watch::Sender::default(),
+        usable_hash: watch::Sender::default(),
     };
 
     let restore = RestoreState::open(Arc::clone(&options))?;
     let reporter = Reporter {
         options: Arc::clone(&options),
-        id: Id { ordinal: options.ordinal, incarnation: saved.incarnation },
+        id,
         boot: saved.boots,
         memory: MemoryFile::open(volume.root())?,
         restore: restore.clone(),
-        client: TopologyClient::with_security(options.security.clone())?,
+        client: topology,
         inputs: inputs.clone(),
         facts,
         status: status_sender,
+        slots_hash: streams.usable_hash.subscribe(),
         fence: fence.clone(),
         local: local.clone(),
     };

@@ -212,8 +212,8 @@ pub(crate) struct Probe {
     pub(crate) has_failover_slots: bool,
     /// The ordinals for which it has a [feed](crate::streams::feeds).
     pub(crate) feeds: Vec<u32>,
-    /// A hash of the names of its valid and permanent failover slots.
-    pub(crate) slots_hash: u64,
+    /// It has a valid and permanent failover slot, or such a copy.
+    pub(crate) has_kept_slots: bool,
 }
 
 impl Probe {
@@ -234,7 +234,7 @@ const PROBE_SQL: &str = "
            EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
            EXISTS (SELECT FROM pg_settings WHERE pending_restart),
            (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'),
-           current_setting('server_version_num')::int >= 170000, feeds, slots_hash
+           current_setting('server_version_num')::int >= 170000, feeds, has_kept_slots
     FROM (SELECT true AS standby, segment,
                  greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received,
                  pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete
@@ -251,8 +251,8 @@ const PROBE_SQL: &str = "
           FROM pg_stat_replication) AS standbys,
          (SELECT coalesce(array_agg(substring(slot_name FROM '^quartet_feed_([0-9]{1,2})$')::oid)
                      FILTER (WHERE slot_name ~ '^quartet_feed_[0-9]{1,2}$'), '{}') AS feeds,
-                 coalesce(bit_xor(hashnameextended(slot_name, 0)) FILTER (WHERE slot_type = 'logical' AND NOT temporary
-                     AND to_jsonb(slot) @> '{\"failover\": true, \"invalidation_reason\": null}'), 0) AS slots_hash
+                 count(*) FILTER (WHERE slot_type = 'logical' AND NOT temporary
+                     AND to_jsonb(slot) @> '{\"failover\": true, \"invalidation_reason\": null}') > 0 AS has_kept_slots
           FROM pg_get_replication_slots() AS slot) AS slots";
 
 impl Session {
@@ -288,7 +288,7 @@ impl Session {
             checkpointer: row.try_get(11)?,
             has_failover_slots: row.try_get(12)?,
             feeds: row.try_get("feeds")?,
-            slots_hash: row.try_get::<_, i64>("slots_hash")?.cast_unsigned(),
+            has_kept_slots: row.try_get("has_kept_slots")?,
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The client that managers and routers use. Any member of the topology accepts any request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use prost::Message;
 use quartet_security::{MemberHttp, Security, namespace, resolver};
 use reqwest::Method;
 
-use crate::message::{Answer, Assignment, Outcome, Overview, Report};
+use crate::message::{Answer, Assignment, Outcome, Overview, Report, SLOTS_QUERY};
 use crate::moves::{MoveCommand, Moves};
+use crate::slots::{Entry, Record};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,34 +66,22 @@ impl TopologyClient {
     /// Safe to retry.
     pub async fn report(&self, access: &Access, report: &Report) -> Result<Assignment, TopologyError> {
         let timeout = TIMEOUT.max(Duration::from_millis(report.timeout_ms() / 2));
-        let (member, body) = self.request(access, "report", report.encode_to_vec().into(), timeout).await?;
-        match Answer::decode(body).map(|answer| answer.outcome) {
-            Ok(Some(Outcome::Assignment(mut assignment))) => {
-                if let Some(primary) = &mut assignment.primary {
-                    primary.address = namespace::local(&primary.address).into_owned();
-                }
-                Ok(assignment)
-            }
-            Ok(Some(Outcome::Refused(message))) => {
-                Err(TopologyError::Refused { member, status: 409, message })
-            }
-            Ok(_) | Err(_) => Err(TopologyError::Unreadable { member }),
+        let (member, outcome) = self.execute(access, "report", report.encode_to_vec(), timeout).await?;
+        let Outcome::Assignment(mut assignment) = outcome else {
+            return Err(TopologyError::Unreadable { member });
+        };
+        if let Some(primary) = &mut assignment.primary {
+            primary.address = namespace::local(&primary.address).into_owned();
         }
+        Ok(assignment)
     }
 
     /// Safe to retry. Returns the state after the command.
     pub async fn drive(&self, access: &Access, command: &MoveCommand) -> Result<Moves, TopologyError> {
-        let (member, body) =
-            self.request(access, "move", serde_json::json!(command).to_string().into(), TIMEOUT).await?;
-        match Answer::decode(body).map(|answer| answer.outcome) {
-            Ok(Some(Outcome::Moves(text))) => {
-                Moves::parse(&text).map_err(|_| TopologyError::Unreadable { member })
-            }
-            Ok(Some(Outcome::Refused(message))) => {
-                Err(TopologyError::Refused { member, status: 409, message })
-            }
-            Ok(_) | Err(_) => Err(TopologyError::Unreadable { member }),
-        }
+        let command = serde_json::json!(command).to_string();
+        let (member, outcome) = self.execute(access, "move", command.into(), TIMEOUT).await?;
+        let Outcome::Moves(text) = outcome else { return Err(TopologyError::Unreadable { member }) };
+        Moves::parse(&text).map_err(|_| TopologyError::Unreadable { member })
     }
 
     pub async fn overview(&self, access: &Access) -> Result<Overview, TopologyError> {
@@ -101,6 +91,23 @@ impl TopologyClient {
             instance.report.address = namespace::local(&instance.report.address).into_owned();
         }
         Ok(overview)
+    }
+
+    /// The records of these slots by their keys, or of all slots if `keys` is empty. None until all members support them.
+    pub async fn slots(
+        &self,
+        access: &Access,
+        keys: &[String],
+    ) -> Result<Option<BTreeMap<String, Record>>, TopologyError> {
+        let query = format!("{SLOTS_QUERY}{}", keys.join(" "));
+        let (member, body) = self.request(access, "overview", query.into(), TIMEOUT).await?;
+        let overview = Overview::decode(body).map_err(|_| TopologyError::Unreadable { member })?;
+        Ok(overview.slots.map(|slots| slots.all.into_iter().map(|entry| (entry.key, entry.record)).collect()))
+    }
+
+    /// Safe to retry.
+    pub async fn write_slot(&self, access: &Access, entry: &Entry) -> Result<(), TopologyError> {
+        self.execute(access, "slot", entry.encode_to_vec(), TIMEOUT).await.map(drop)
     }
 
     /// Whether all members support [`Report::lease_ms`]. None if that depends on a member that does not answer.
@@ -114,6 +121,24 @@ impl TopologyClient {
             }
         }
         all
+    }
+
+    /// Returns the member that has answered, and the outcome of the command unless it was refused.
+    async fn execute(
+        &self,
+        access: &Access,
+        path: &str,
+        command: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(String, Outcome), TopologyError> {
+        let (member, body) = self.request(access, path, command.into(), timeout).await?;
+        match Answer::decode(body).map(|answer| answer.outcome) {
+            Ok(Some(Outcome::Refused(message))) => {
+                Err(TopologyError::Refused { member, status: 409, message })
+            }
+            Ok(Some(outcome)) => Ok((member, outcome)),
+            Ok(None) | Err(_) => Err(TopologyError::Unreadable { member }),
+        }
     }
 
     /// Returns the first successful response of any member. After an eighth of the timeout without a response, the

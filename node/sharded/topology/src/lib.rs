@@ -14,6 +14,7 @@
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
 //! | `stops` | when a shard waits for a primary that was stopped on purpose, in `mode: async` |
 //! | `streams` | whether change streams may continue on a new primary |
+//! | [`slots`] | the records of consumers' slots, and whether a stream can continue without a gap |
 //! | `level` | turns on new rules when all members support them |
 //! | [`moves`] | which generation of shards serves, and the steps to the next |
 //! | [`service`] | a member of the topology, and its HTTP |
@@ -36,6 +37,7 @@ pub mod moves;
 mod probes;
 mod rebuild;
 pub mod service;
+pub mod slots;
 mod standbys;
 mod stops;
 mod streams;

@@ -12,12 +12,13 @@ use quartet_raft::LogTime;
 use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
 use crate::lag::WalHistory;
-use crate::level::STOPS_LEVEL;
+use crate::level::{SLOTS_LEVEL, STOPS_LEVEL};
 use crate::message::{
     AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Leadership, Memory,
-    Outcome, Overview, Report, Role, Shard, ShardOverview, State, Upstream,
+    Outcome, Overview, Report, Role, SLOTS_QUERY, Shard, ShardOverview, State, Upstream,
 };
 use crate::moves::Moves;
+use crate::slots::Entries;
 use crate::standbys::GRACE_MS;
 use crate::{LEASE_MS, elect};
 
@@ -55,7 +56,13 @@ impl StateMachine for Topology {
                 self.state.level = self.state.level.max(level);
                 Outcome::Done(true)
             }
-            Ok(None) => Outcome::Refused("this version does not support the command".into()),
+            Ok(Some(Kind::Slot(entry))) if self.state.level >= SLOTS_LEVEL => {
+                let written = self.state.slots.get_or_insert_default().write(entry);
+                written.map_or_else(Outcome::Refused, |()| Outcome::Done(true))
+            }
+            Ok(Some(Kind::Slot(_)) | None) => {
+                Outcome::Refused("this version does not support the command".into())
+            }
             Err(error) => Outcome::Refused(format!("the command is invalid: {error}")),
         };
         settled.settle(at.index, Answer { outcome: Some(outcome) }.encode_to_vec());
@@ -66,7 +73,11 @@ impl StateMachine for Topology {
         false
     }
 
-    fn query(&self, now: LogTime, _: &[u8]) -> Bytes {
+    fn query(&self, now: LogTime, query: &[u8]) -> Bytes {
+        if let Some(keys) = String::from_utf8_lossy(query).strip_prefix(SLOTS_QUERY) {
+            return Overview { slots: self.slots(keys), ..Overview::default() }.encode_to_vec().into();
+        }
+
         let shards = self.state.shards.iter();
         let shards = shards.map(|(number, shard)| (*number, self.overview(*number, shard, now.0)));
         Overview {
@@ -74,6 +85,7 @@ impl StateMachine for Topology {
             moves: self.moves.text(),
             serving: self.moves.serving,
             level: self.state.level,
+            slots: None,
         }
         .encode_to_vec()
         .into()
@@ -121,6 +133,13 @@ impl Topology {
         let assignment = shard.assign(now, id);
         let streams = shard.streams.clone();
         Outcome::Assignment(Assignment { memory: Some(shard.memory()), streams, ..assignment })
+    }
+
+    fn slots(&self, keys: &str) -> Option<Entries> {
+        if self.state.level < SLOTS_LEVEL {
+            return None;
+        }
+        Some(self.state.slots.as_ref().map(|entries| entries.select(keys)).unwrap_or_default())
     }
 
     fn drive(&mut self, now: u64, command: &str) -> Outcome {

@@ -7,6 +7,11 @@ use prost::{Enumeration, Message, Oneof};
 use quartet_client::moves::SHARD_IDS;
 use serde::{Deserialize, Serialize};
 
+use crate::slots::{Entries, Entry};
+
+/// A query that begins so asks for [`Overview::slots`]. The keys follow, separated by spaces.
+pub(crate) const SLOTS_QUERY: &str = "slots ";
+
 /// Identifies an instance by its ordinal and its volume. An instance with a wiped volume is a new one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Message, Serialize, Deserialize)]
 pub struct Id {
@@ -145,7 +150,7 @@ pub struct StreamsReport {
     /// The ordinals of the standbys for which it has a feed slot.
     #[prost(uint32, repeated, tag = "2")]
     pub feeds: Vec<u32>,
-    /// A hash of the names of its valid failover slots. On a standby, these are the finished copies.
+    /// A hash of the names of its failover slots whose streams would continue on a copy. On a standby, these are the copies.
     #[prost(fixed64, tag = "3")]
     pub slots_hash: u64,
     /// Primary only: a revision of [`Streams::awaited`] whose members all have everything that was sent to a consumer.
@@ -291,7 +296,7 @@ pub struct AcceptLoss {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: Option<Kind>,
 }
 
@@ -308,6 +313,9 @@ pub enum Kind {
     /// Raises [`State::level`].
     #[prost(uint32, tag = "4")]
     Level(u32),
+    /// Writes the record of a slot.
+    #[prost(message, tag = "5")]
+    Slot(Entry),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -344,6 +352,9 @@ pub struct Overview {
     /// [`State::level`].
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// The records of slots, if the query asks for them. None until all members support them.
+    #[prost(message, optional, tag = "5")]
+    pub slots: Option<Entries>,
 }
 
 impl Overview {
@@ -410,6 +421,9 @@ pub struct State {
     /// Which rules apply. It is raised when all members support them.
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// None until the first record of a slot is written.
+    #[prost(message, optional, tag = "5")]
+    pub slots: Option<Entries>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -4,7 +4,8 @@
 //! |---|---|---|
 //! | `POST /topology/report` | `message::Report` → `message::Answer` | managers, with the token |
 //! | `POST /topology/lease-lengths` | succeeds if this member supports `Report::lease_ms` | managers, with the token |
-//! | `POST /topology/overview` | → `message::Overview` | routers, with the token |
+//! | `POST /topology/overview` | a query → `message::Overview` | routers and managers, with the token |
+//! | `POST /topology/slot` | `slots::Entry` → `message::Answer` | routers, with the token |
 //! | `POST /topology/move` | `moves::MoveCommand` → `message::Answer` | routers, with the token |
 //! | `POST /topology/accept-loss` | `{"shard", "ordinal"}` | administrators, with the token |
 //! | `GET /topology` | → `quartet_client::database::Topology` | everyone |
@@ -37,6 +38,7 @@ use crate::message::{
     ShardOverview,
 };
 use crate::metrics::{MoreMetrics, ShardMetrics};
+use crate::slots::Entry;
 
 /// One Raft group contains all shards.
 pub(crate) const GROUP: GroupId = GroupId(0);
@@ -101,6 +103,7 @@ impl Role for Service {
             .route("/topology/report", post(report))
             .route("/topology/lease-lengths", post(|| async { Json(json!({})) }))
             .route("/topology/overview", post(overview))
+            .route("/topology/slot", post(write_slot))
             .route("/topology/move", post(drive))
             .route("/topology/accept-loss", post(accept_loss))
             .with_state(Arc::clone(&self));
@@ -139,8 +142,14 @@ async fn report(State(service): State<Arc<Service>>, body: Body) -> Result<Vec<u
     Ok(service.execute(Kind::Report(report)).await?.encode_to_vec())
 }
 
-async fn overview(State(service): State<Arc<Service>>) -> Result<Vec<u8>, Refusal> {
-    Ok(service.overview().await?.encode_to_vec())
+async fn overview(State(service): State<Arc<Service>>, body: Body) -> Result<Bytes, Refusal> {
+    service.query(body::received(body)?).await
+}
+
+async fn write_slot(State(service): State<Arc<Service>>, body: Body) -> Result<Vec<u8>, Refusal> {
+    let invalid = |error| Refusal::bad_request(format!("invalid record of a slot: {error}"));
+    let entry = Entry::decode(body::received(body)?).map_err(invalid)?;
+    Ok(service.execute(Kind::Slot(entry)).await?.encode_to_vec())
 }
 
 async fn drive(State(service): State<Arc<Service>>, body: Body) -> Result<Vec<u8>, Refusal> {
@@ -186,7 +195,7 @@ impl Service {
     async fn execute(&self, kind: Kind) -> Result<Answer, Refusal> {
         let timeout = match &kind {
             Kind::Report(report) => TIMEOUT.max(Duration::from_millis(report.timeout_ms() / 3)),
-            Kind::AcceptLoss(_) | Kind::Move(_) | Kind::Level(_) => TIMEOUT,
+            Kind::AcceptLoss(_) | Kind::Move(_) | Kind::Level(_) | Kind::Slot(_) => TIMEOUT,
         };
         let command = Command { kind: Some(kind) }.encode_to_vec().into();
         let answer = self.shell.execute(GROUP, command, None, timeout).await.map_err(refusal)?;
@@ -194,9 +203,11 @@ impl Service {
     }
 
     async fn overview(&self) -> Result<Overview, Refusal> {
-        let answer =
-            self.shell.query(GROUP, Bytes::from_static(b"overview"), TIMEOUT).await.map_err(refusal)?;
-        Overview::decode(answer).map_err(|_| invalid_response())
+        Overview::decode(self.query(Bytes::new()).await?).map_err(|_| invalid_response())
+    }
+
+    async fn query(&self, query: Bytes) -> Result<Bytes, Refusal> {
+        self.shell.query(GROUP, query, TIMEOUT).await.map_err(refusal)
     }
 }
 

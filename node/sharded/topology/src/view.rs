@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use quartet_client::moves::SHARD_IDS;
 
 use crate::message::{InstanceOverview, Overview, Role, ShardOverview};
+use crate::slots::Keeper;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
@@ -20,16 +21,10 @@ pub struct Shard {
     pub sync: bool,
     pub primary: Option<Primary>,
     pub replicas: Vec<Replica>,
-    /// Set while the shard keeps change streams.
-    pub streams: Option<KeptStreams>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeptStreams {
     /// The incarnation of the primary; 0 without one.
     pub writer: u64,
-    /// A consumer that read before this term may have seen changes that the primary lacks.
-    pub since_term: u64,
+    /// Set while the shard keeps change streams.
+    pub streams: Option<Keeper>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +98,7 @@ impl Shard {
         );
         let writer = shard.instances.iter().find(leads).map_or(0, |primary| primary.report.id.incarnation);
         let streams =
-            shard.streams.as_ref().map(|streams| KeptStreams { writer, since_term: streams.ended_in });
-        Self { term: shard.term, sync, replicas: replicas.collect(), primary, streams }
+            shard.streams.as_ref().map(|streams| Keeper { term: shard.term, since_term: streams.ended_in });
+        Self { term: shard.term, sync, replicas: replicas.collect(), primary, writer, streams }
     }
 }

@@ -65,6 +65,7 @@ fn the_condition_names_each_slot_that_a_failover_would_end() {
         ),
         (PRIMARY, json!({"slots": {"orders": "pending"}}), "WaitingForConsumer", "the consumer must connect"),
         (PRIMARY, json!({"slots": {"orders": "invalidated"}}), "SlotInvalidated", "the consumer has fallen"),
+        (PRIMARY, json!({"slots": {"orders": "ended"}}), "SlotInvalidated", "the stream has already ended"),
         (
             REPLICA,
             json!({"slots": {"orders": "pending"}}),
@@ -102,6 +103,26 @@ fn an_update_keeps_the_primary_while_it_waits_for_copies() {
     seen.streams.reports[0].get_mut(&PRIMARY).unwrap().delays_switchover = true;
     let plan = planned(&store, &seen);
     assert!(plan.delete.is_empty() && plan.message.contains("to copy the slots"), "{plan:?}");
+}
+
+#[test]
+fn an_update_waits_a_minute_for_a_primary_that_does_not_report_its_slots() {
+    let (store, mut seen) = keeping();
+    seen.shards[0] = shard("store-shard-0", ["new", "old"], true);
+    seen.streams.reports[0].remove(&PRIMARY);
+
+    let annotation = "quartet.dev/slots-unknown-since";
+    let since = |second| Timestamp::from_second(second).unwrap().to_string();
+    let mut plan = planned(&store, &seen);
+    assert!(plan.delete.is_empty() && plan.message.contains("a report on the slots"), "{plan:?}");
+    let planned_set = plan.stateful_set("store-shard-0").unwrap();
+    assert_eq!(planned_set.metadata.annotations.as_ref().unwrap()[annotation], since(100));
+
+    for (second, deletions) in [(41, 0), (40, 1)] {
+        let live = seen.shards[0].members.stateful_set.as_mut().unwrap();
+        live.metadata.annotations.get_or_insert_default().insert(annotation.into(), since(second));
+        assert_eq!(planned(&store, &seen).delete.len(), deletions);
+    }
 }
 
 #[test]

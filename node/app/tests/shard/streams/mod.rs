@@ -7,11 +7,13 @@ mod long;
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use quartet_client::database::Mode;
 use quartet_client::rights::Level::{Owner, ReadOnly};
 use quartet_test_support::{Server, free_ports, until, until_true};
 
 use super::cluster::{Cluster, Layout};
 use super::elections::{insert, switch_over};
+use super::instance::Instance;
 use super::users::{session, set_levels};
 
 const GAP: &str = "cannot continue without a gap";
@@ -93,6 +95,47 @@ async fn a_subscription_gets_all_rows_until_another_primary_makes_it_fail() {
     there("DROP SUBSCRIPTION events");
     create_slot(&cluster, "events").await;
     assert!(replicate(&cluster, "START_REPLICATION SLOT events LOGICAL 0/1").unwrap_err().contains(GAP));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_is_refused_after_a_failover_that_has_lost_its_record_on_shard_0() {
+    let mut cluster = Cluster::start(Layout { mode: Mode::Async, ..Layout::default() }).await;
+    publish(&cluster).await;
+    let old = cluster.primary(0).await;
+    let new = 1 - old;
+    let has =
+        async |instance: &Instance, query: &str| instance.superuser().await?.query_one(query, &[]).await.ok();
+    let user = "SELECT FROM pg_roles WHERE rolname = 'cdc'";
+    until("the replica has the user", async || has(&cluster.shards[0][new], user).await).await;
+    until("the topology keeps records", async || cluster.all_shards().await.filter(|all| all.level >= 2))
+        .await;
+
+    cluster.shards[0][new].kill();
+    create_slot(&cluster, "events").await;
+    cluster.shards[0][old].kill();
+    cluster.shards[0][new].start();
+    cluster.until(0, "no failover", |shard| shard.primary.filter(|primary| *primary as usize == new)).await;
+
+    let record = "SELECT FROM pg_db_role_setting WHERE setrole = to_regrole('\"replication:slots\"')";
+    until("shard 0 has the record again", async || has(&cluster.shards[0][new], record).await).await;
+    is_lost(&cluster, "events").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_the_last_release_still_decide_whether_a_stream_continues() {
+    let cluster = Cluster::start(Layout { shards: vec![1], ..Layout::default() }).await;
+    publish(&cluster).await;
+    psql(&login(&cluster), "SELECT pg_create_logical_replication_slot('current', 'test_decoding')").unwrap();
+    let released = "DO $$ BEGIN CREATE ROLE \"replication:slots\"; \
+        EXECUTE (SELECT string_agg(format('ALTER ROLE \"replication:slots\" SET slot.n%s = %L', \
+            md5('0 app ' || slot), system_identifier || '-' || timeline || ' 0/0'), '; ') \
+        FROM pg_control_system(), (VALUES ('current', '00000001'), ('lost', '00000007')) AS slots (slot, timeline)); END $$";
+    cluster.shards[0][0].superuser().await.unwrap().batch_execute(released).await.unwrap();
+
+    // The router admits the command, and only the plugin refuses its option.
+    let error = replicate(&cluster, "START_REPLICATION SLOT current LOGICAL 0/0 (unknown)").unwrap_err();
+    assert!(error.contains("option \"unknown\""), "{error}");
+    is_lost(&cluster, "lost").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 8 | transactions of SyncCluster over several keys |
 /// | 9 | levels of the topology of ShardedDatabase |
 /// | 10 | bursts of writes in the cache of SyncCluster |
-pub const VERSION: u16 = 10;
+/// | 11 | records of replication slots in the topology of ShardedDatabase |
+pub const VERSION: u16 = 11;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

@@ -121,9 +121,8 @@ impl Manager {
         while session.is_standby().await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if assignment.streams.as_ref().is_none_or(|streams| streams.are_ended) {
-            copies::drop_promoted(&session).await?;
-        }
+        let are_ended = assignment.streams.as_ref().is_none_or(|streams| streams.are_ended);
+        copies::drop_promoted(&session, are_ended).await?;
         // Earlier probes report a standby.
         self.server_number += 1;
         self.parts.volume.save(|saved| saved.promoting = false)?;

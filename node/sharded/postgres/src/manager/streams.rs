@@ -29,7 +29,7 @@ impl Manager {
         let is_wanted = self.parts.inputs.borrow().additions.keeps_change_streams();
         self.streams.is_off = !is_wanted && assignment.streams.is_none();
         self.streams.has_unwanted_copies =
-            self.streams.is_off && probe.role == Role::Standby && probe.slots_hash != 0;
+            self.streams.is_off && probe.role == Role::Standby && probe.has_kept_slots;
     }
 
     /// PostgreSQL must not run.

@@ -110,10 +110,15 @@ fn serves(status: &Status) -> bool {
     status.assignment.duty() == Duty::Lead && status.probe.role == Role::Primary
 }
 
-/// The change streams whose slots a replica lacks would end with the switchover.
+/// The change streams whose slots a replica lacks would end with the switchover. Without a report, there may be some.
 async fn wait_for_copies(mut slots: watch::Receiver<Option<SlotsReport>>) {
     let is_over =
-        |report: &Option<SlotsReport>| !report.as_ref().is_some_and(|report| report.delays_switchover);
+        |report: &Option<SlotsReport>| report.as_ref().is_some_and(|report| !report.delays_switchover);
+    if is_over(&slots.borrow()) {
+        return;
+    }
+
+    tracing::info!("waiting for the replicas to copy the slots of change streams");
     let _ = timeout(COPY_WAIT_MAX, slots.wait_for(is_over)).await;
 }
 

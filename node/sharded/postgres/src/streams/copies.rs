@@ -14,12 +14,16 @@ use crate::sql::{Session, SqlError};
 pub(crate) const STOP_COPYING: &str =
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
 
-/// Drops the copies on a primary that may lack changes that their consumers have seen.
-pub(crate) async fn drop_promoted(session: &Session) -> Result<(), SqlError> {
+/// Drops the copies that a new primary must not keep. `are_ended`: that is all of them, because it may lack changes that
+/// their consumers have seen.
+///
+/// A slot for the first copy of a table always goes. Its subscription may have dropped it already, and nobody else would.
+pub(crate) async fn drop_promoted(session: &Session, are_ended: bool) -> Result<(), SqlError> {
     // PostgreSQL 15 lacks the column.
     let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots AS slot \
-        WHERE NOT active AND to_jsonb(slot) @> '{\"synced\": true}'";
-    Ok(session.batch_execute(drop).await?)
+        WHERE NOT active AND to_jsonb(slot) @> '{\"synced\": true}' AND ($1 OR slot_name ~ '^pg_[0-9]+_sync_')";
+    session.execute(drop, &[&are_ended]).await?;
+    Ok(())
 }
 
 /// `data`: the directory of a PostgreSQL that does not run.

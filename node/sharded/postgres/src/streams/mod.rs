@@ -6,6 +6,7 @@
 
 pub(crate) mod copies;
 pub(crate) mod feeds;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,38 +15,47 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quartet_client::streams::{PATH, SlotState, SlotsReport};
 use quartet_serve::Refusal;
-use quartet_topology::message::{Role, Streams};
+use quartet_topology::client::{TopologyClient, TopologyError};
+use quartet_topology::message::{Id, Role, Streams};
+use quartet_topology::slots::Keeper;
 use tokio::sync::watch;
 
 use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
 use crate::sql::{Local, Session, SqlError};
+use slots::ConsumerSlot;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A planned switchover waits only for copies that have been missing for less than this. A copy is finished only after its
 /// consumer has advanced, which a stopped one never does.
 pub(crate) const COPY_WAIT_MAX: Duration = Duration::from_mins(1);
 
-/// Quartet's own slots and those for the first copy of a table are not meant to outlast a primary.
-const CONSUMERS_SLOTS: &str = "
-    SELECT slot_name::text, invalidation_reason IS NOT NULL AS is_invalid, failover AND NOT temporary AS is_copied, active
-    FROM pg_replication_slots
-    WHERE slot_type = 'logical' AND slot_name !~ '^(quartet|pg_[0-9]+_sync)_' AND (synced OR NOT temporary)";
-
 /// Ends the streams before a shutdown, which would wait for their consumers and for missing standbys.
 pub(crate) const DISCONNECT_CONSUMERS: &str =
     "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE failover AND active";
 
+#[derive(Debug, thiserror::Error)]
+enum UpdateError {
+    #[error("{}", .0.text())]
+    Sql(#[from] SqlError),
+    #[error("cannot read the records of the slots: {0}")]
+    Records(#[from] TopologyError),
+}
+
 /// Maintains the feeds and reports the slots.
 pub(crate) struct SlotKeeper {
     pub(crate) local: Local,
-    /// The ordinal of this instance.
-    pub(crate) own: u32,
+    pub(crate) id: Id,
+    /// The shard's number within its generation.
+    pub(crate) shard: u32,
+    pub(crate) topology: TopologyClient,
     pub(crate) inputs: watch::Receiver<Inputs>,
     pub(crate) facts: watch::Receiver<Facts>,
     pub(crate) status: watch::Receiver<Status>,
-    /// None while PostgreSQL cannot be asked.
+    /// None while PostgreSQL or the topology cannot be asked.
     pub(crate) report: watch::Sender<Option<SlotsReport>>,
+    /// A hash of the names of the usable slots in the last report. The topology compares it with that of the primary.
+    pub(crate) usable_hash: watch::Sender<u64>,
 }
 
 impl SlotKeeper {
@@ -53,7 +63,7 @@ impl SlotKeeper {
     pub(crate) fn route(&self) -> Router {
         let report = self.report.subscribe();
         let answer = move || {
-            let unknown = || Refusal::unavailable("not_ready", "PostgreSQL does not answer");
+            let unknown = || Refusal::unavailable("not_ready", "the replication slots cannot be read");
             std::future::ready(report.borrow().clone().map(Json).ok_or_else(unknown))
         };
         Router::new().route(PATH, get(answer))
@@ -65,13 +75,14 @@ impl SlotKeeper {
         let mut missing_since = None;
         let mut is_failing = false;
         let mut changes = self.status.clone();
-        let mut last = None;
+        let mut status = Status::default();
         loop {
             // A switchover may be about to read the report.
-            let _ =
-                tokio::time::timeout(INTERVAL, changes.wait_for(|now| now.assignment.streams != last)).await;
-            let status = self.status.borrow().clone();
-            last.clone_from(&status.assignment.streams);
+            let has_changed = |now: &Status| {
+                now.assignment.streams != status.assignment.streams || now.probe.role != status.probe.role
+            };
+            let _ = tokio::time::timeout(INTERVAL, changes.wait_for(has_changed)).await;
+            status = self.status.borrow().clone();
             let is_wanted = self.inputs.borrow().additions.keeps_change_streams();
             let is_used = is_wanted || status.assignment.streams.is_some() || !status.probe.feeds.is_empty();
 
@@ -87,10 +98,16 @@ impl SlotKeeper {
                 }
             };
             if let Some(error) = report.as_ref().err().filter(|_| !is_failing) {
-                tracing::warn!(error = error.text(), "cannot update the slots for change streams");
+                tracing::warn!(%error, "cannot update the slots for change streams");
             }
             is_failing = report.is_err();
-            self.report.send_replace(report.ok().flatten());
+
+            let report = report.ok().flatten();
+            if report.is_none() && status.probe.role != Role::Primary {
+                // The last hash would claim copies that may be gone. A primary keeps its own, which demands them.
+                self.usable_hash.send_replace(0);
+            }
+            self.report.send_replace(report);
         }
     }
 
@@ -100,34 +117,42 @@ impl SlotKeeper {
         session: &Session,
         status: &Status,
         missing_since: &mut Option<Instant>,
-    ) -> Result<SlotsReport, SqlError> {
+    ) -> Result<SlotsReport, UpdateError> {
         let kept = status.assignment.streams.as_ref();
         let is_primary = status.probe.role == Role::Primary;
         let is_full = self.facts.borrow().full;
         feeds::update(session, self.wanted_feeds(kept), !is_primary || is_full).await?;
-        if is_primary && kept.is_some_and(|streams| streams.are_ended) {
-            copies::drop_promoted(session).await?;
+        if is_primary {
+            copies::drop_promoted(session, kept.is_some_and(|streams| streams.are_ended)).await?;
         }
+
+        let slots = ConsumerSlot::list(session, self.shard, self.id, status.probe.timeline).await?;
+        let keys: Vec<String> = slots.iter().map(|slot| slot.key.clone()).collect();
+        let access = self.inputs.borrow().access();
+        let records = if keys.is_empty() { None } else { self.topology.slots(&access, &keys).await? };
+        let keeper =
+            Keeper { term: status.assignment.term, since_term: kept.map_or(0, |kept| kept.ended_in) };
 
         let mut report = SlotsReport::default();
         let mut has_consumer = false;
-        for row in session.query(CONSUMERS_SLOTS, &[]).await? {
-            let state = if row.try_get("is_invalid")? {
-                SlotState::Invalidated
-            } else if row.try_get("is_copied")? {
-                SlotState::Usable
-            } else {
-                SlotState::Pending
-            };
-            has_consumer |= state == SlotState::Usable && row.try_get("active")?;
-            report.slots.insert(row.try_get("slot_name")?, state);
+        let mut usable_hash = 0;
+        for slot in slots {
+            let state = slot.state(records.as_ref(), keeper, is_primary);
+            if state == SlotState::Usable {
+                has_consumer |= slot.has_consumer;
+                usable_hash ^= slot.name_hash;
+            }
+            report.slots.insert(slot.name, state);
         }
+        // The topology has not compared a new hash yet.
+        let is_compared = self.usable_hash.send_replace(usable_hash) == usable_hash;
+        let are_copied = kept.is_none_or(|streams| streams.are_copied && is_compared);
 
         let has_failover_slot = report.slots.values().any(|state| *state == SlotState::Usable);
-        let lacks_copies = is_primary && has_failover_slot && kept.is_some_and(|streams| !streams.are_copied);
+        let lacks_copies = is_primary && has_failover_slot && !are_copied;
         if lacks_copies && has_consumer {
             // A slot gives up old WAL and rows only at such a record, and a new copy has to wait for that.
-            session.batch_execute("SELECT pg_log_standby_snapshot()").await?;
+            session.batch_execute("SELECT pg_log_standby_snapshot()").await.map_err(SqlError::from)?;
         }
         *missing_since = lacks_copies.then(|| missing_since.unwrap_or_else(Instant::now));
 
@@ -141,7 +166,7 @@ impl SlotKeeper {
     fn wanted_feeds(&self, kept: Option<&Streams>) -> Vec<u32> {
         let inputs = self.inputs.borrow();
         let is_wanted = inputs.additions.keeps_change_streams() || kept.is_some();
-        (0..inputs.settings.instances).filter(|ordinal| is_wanted && *ordinal != self.own).collect()
+        (0..inputs.settings.instances).filter(|ordinal| is_wanted && *ordinal != self.id.ordinal).collect()
     }
 }
 

@@ -140,6 +140,8 @@ impl Router {
         tasks.spawn(async move {
             idle_holders::watch(&shared.shards, &shared.sessions, &shared.pool, &shared.faults).await;
         });
+        let shared = self.shared();
+        tasks.spawn(async move { shared.slot_records.maintain(&shared.shards, &shared.restoring).await });
         for shard in 0..count {
             let router = self.clone();
             tasks.spawn(router_messages::listen(self.shards(), shard, move |message| router.handle(message)));

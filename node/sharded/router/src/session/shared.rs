@@ -18,6 +18,7 @@ use crate::shards::faults::Faults;
 use crate::shards::metrics::Metrics;
 use crate::shards::pool::Pool;
 use crate::shards::router_messages::Message;
+use crate::shards::slot_records::SlotRecords;
 
 /// Requests to cancel that are passed on to other routers at the same time. They need no password.
 const CANCELS: usize = 2;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     /// The database of an import is not read-only yet.
     pub(crate) awaits_import: AtomicBool,
     pub(crate) samples: Arc<Samples>,
+    pub(crate) slot_records: Arc<SlotRecords>,
     pub(super) notifications: Notifications,
     pub(super) parsed: Parsed,
     /// When each user has last asked for `currval` or `lastval` of an earlier transaction.
@@ -68,6 +70,7 @@ impl Shared {
             restoring: AtomicBool::default(),
             awaits_import: AtomicBool::default(),
             samples: Arc::default(),
+            slot_records: Arc::default(),
             notifications: Notifications::new(shards.clone()),
             parsed: Parsed::default(),
             sequence_readers: Mutex::default(),
@@ -88,6 +91,7 @@ impl Shared {
             faults: self.faults.clone(),
             pause: self.pause.clone(),
             samples: self.samples.clone(),
+            slot_records: self.slot_records.clone(),
             ..Self::new(shards)
         });
         self.successor.set(next.clone()).ok();

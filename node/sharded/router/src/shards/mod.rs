@@ -8,6 +8,7 @@ pub(crate) mod metrics;
 pub(crate) mod pool;
 pub(crate) mod rights;
 pub(crate) mod router_messages;
+pub(crate) mod slot_records;
 pub(crate) mod topology;
 pub(crate) mod users;
 

@@ -4,6 +4,7 @@ mod moves;
 mod rebuild;
 mod safety;
 mod schedules;
+mod slots;
 mod stops;
 mod streams;
 

@@ -4,6 +4,8 @@ mod consumer;
 #[cfg(feature = "long")]
 mod debezium;
 mod random;
+mod slots;
+mod tables;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,17 +13,17 @@ use std::time::Duration;
 use quartet_client::additions;
 use quartet_client::database::Mode;
 use quartet_client::streams::{SlotState, SlotsReport};
-use quartet_test_support::{Server, free_ports, installed, until, until_true, within};
+use quartet_test_support::{Server, Signal, free_ports, installed, until, until_true, within};
 use serde_json::json;
 
-use super::{login, publish};
+use super::{login, psql, publish};
 use crate::shard::cluster::{Cluster, Layout};
 use crate::shard::elections::{insert, switch_over};
 use crate::shard::instance::Instance;
 use crate::shard::users::edit;
 use consumer::{Consumer, Outcome, Program};
 
-/// An idle replica looks for new slots only twice a minute.
+/// Longer than the waits for a missing replica and for a missing copy.
 const SLOW: Duration = Duration::from_mins(3);
 
 struct Source {
@@ -59,6 +61,21 @@ impl Source {
         format!("{} port={}", login(&self.cluster), usize::from(self.first_port) + shard)
     }
 
+    fn replicate(&self, shard: usize, command: &str) -> Result<String, String> {
+        psql(&format!("{} replication=database", self.login(shard)), command)
+    }
+
+    fn create_by_sql(&self, shard: usize, slot: &str) {
+        let create =
+            format!("SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding', failover => true)");
+        psql(&self.login(shard), &create).unwrap();
+    }
+
+    /// The primary continues, and sends nothing to its replicas any more.
+    async fn cut_off_primary(&self, shard: usize) {
+        assert!(self.primary(shard).await.signal_server(Signal::STOP, "walsender quartet"));
+    }
+
     async fn primary(&self, shard: usize) -> &Instance {
         &self.cluster.shards[shard][self.cluster.primary(shard).await]
     }
@@ -87,10 +104,18 @@ impl Source {
 
     async fn until_protected(&self, consumers: &[Consumer]) {
         for consumer in consumers {
-            let protected =
-                within(SLOW, async || self.is_protected(consumer.shard, &consumer.slot).await.then_some(()))
-                    .await;
-            assert!(protected.is_some(), "{} is not protected", consumer.slot);
+            let is_protected = async || {
+                self.copy_slots_now(consumer.shard);
+                self.is_protected(consumer.shard, &consumer.slot).await.then_some(())
+            };
+            assert!(within(SLOW, is_protected).await.is_some(), "{} is not protected", consumer.slot);
+        }
+    }
+
+    /// An idle replica looks for new slots only twice a minute.
+    fn copy_slots_now(&self, shard: usize) {
+        for instance in &self.cluster.shards[shard] {
+            instance.signal_server(Signal::HUP, "slotsync worker");
         }
     }
 
@@ -198,6 +223,6 @@ async fn a_missing_replica_holds_nothing_up_and_its_forced_promotion_ends_the_st
         .until(0, "no promotion", |shard| shard.primary.filter(|new| *new as usize == replica))
         .await;
     insert(&source.cluster.session().await, 10..200).await;
-    consumers[1].restart();
+    consumers[1].restart().await;
     source.expect(&consumers, Outcome::Ended).await;
 }

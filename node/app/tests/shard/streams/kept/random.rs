@@ -1,11 +1,12 @@
-//! Faults in a random order, while a client writes and consumers read. `QUARTET_SEED` repeats the order.
+//! Faults in a random order, while a client writes and consumers read. Some faults meet a new slot, or the first copy of a
+//! newly published table. `QUARTET_SEED` repeats the order.
 
 use std::time::Instant;
 
 use quartet_client::database::Mode;
-use quartet_test_support::{Signal, random, sized, within};
+use quartet_test_support::{Signal, random, sized, until, within};
 
-use super::consumer::{Consumer, Outcome};
+use super::consumer::{Consumer, Creation, Outcome, Program};
 use super::{SLOW, Source};
 use crate::shard::instance::OVERLAPPING_FAULTS;
 use crate::shard::writer::Writer;
@@ -85,16 +86,63 @@ async fn run(mode: Mode, shards: Vec<usize>) {
             were_protected.push(consumer.shard != shard || source.is_protected(shard, &consumer.slot).await);
         }
 
+        let position = |program| {
+            consumers
+                .iter()
+                .position(|consumer| consumer.shard == shard && consumer.program == program)
+                .unwrap()
+        };
+        let subscription = position(Program::Subscription);
+        let receiver = position(Program::RecvLogical);
+        let (creates_slot, publishes_table) = match fault {
+            Fault::CutOffPrimary => (true, true),
+            Fault::SwitchoverWithStoppedConsumers => (false, false),
+            _ => (random.u8(..3) == 0, random.bool()),
+        };
+        let creation = if random.bool() { Creation::ByConsumer } else { Creation::BySql };
+        let creation = creates_slot.then_some(creation);
         println!("{} {fault:?} in shard {shard}; protected: {were_protected:?}", jiff::Timestamp::now());
+        println!("    new slot: {creation:?}; new table: {publishes_table}");
+
+        if publishes_table {
+            consumers[subscription].publish_again(&source).await;
+        }
+        // With `sync`, the record of a new slot would wait until the replicas can no longer be elected.
+        if fault == Fault::CutOffPrimary && mode == Mode::Async {
+            source.cut_off_primary(shard).await;
+        }
+        if let Some(creation) = creation {
+            consumers[receiver].create_again(&source, creation).await;
+            were_protected[receiver] = false;
+        }
+        let refresh = publishes_table.then(|| consumers[subscription].refresh());
+
         inject(&mut source, mode, fault, shard, &consumers, &writer).await;
         source.cluster.streaming().await;
         writer.goes_on().await;
 
+        if creates_slot {
+            consumers[receiver].restart().await;
+        }
+        if refresh.is_some_and(|refresh| refresh.join().unwrap().is_err()) {
+            until("the subscription is refreshed", async || {
+                consumers[subscription].refresh().join().unwrap().ok()
+            })
+            .await;
+        }
+
         for (consumer, was_protected) in consumers.iter_mut().zip(were_protected) {
-            if consumer.outcome(&source).await == Outcome::Ended {
+            let mut outcome = consumer.outcome(&source).await;
+            if outcome == Outcome::CopyEnded {
+                println!("    the copy of {} has ended", consumer.slot);
+                consumer.publish_again(&source).await;
+                consumer.refresh().join().unwrap().unwrap();
+                outcome = consumer.outcome(&source).await;
+            }
+            if outcome == Outcome::Ended {
                 assert!(!was_protected, "the protected slot {} has ended", consumer.slot);
                 println!("    {} has ended", consumer.slot);
-                consumer.set_running(false);
+                consumer.remove(&source).await;
                 *consumer = Consumer::start(&source, consumer.program, consumer.shard).await;
             }
         }

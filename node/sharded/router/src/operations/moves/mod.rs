@@ -63,7 +63,7 @@ use std::time::{Duration, Instant};
 use quartet_client::database::PROBLEM;
 use quartet_client::moves::{Report, Tables};
 use quartet_client::sharding::Settings;
-use quartet_topology::client::{TopologyClient, TopologyError};
+use quartet_topology::client::{Access, TopologyClient, TopologyError};
 use quartet_topology::moves::Moves;
 use quartet_topology::view::{Shard, View};
 use quartet_topology::{Seen, follow_all};
@@ -150,6 +150,8 @@ impl Mover {
         let router = Router::of(first.shards.clone(), &options);
         let client = TopologyClient::with_security(options.security.clone())?;
         router.shared().awaits_import.store(requests.borrow().import.is_some(), Ordering::Relaxed);
+        let access = watch::Sender::new(inputs.borrow().access.clone());
+        router.shared().slot_records.copy_to(client.clone(), access.subscribe());
 
         let (seen, preview, import, import_differences, slow_switch) = Default::default();
         let mover = Arc::new(Self {
@@ -175,7 +177,7 @@ impl Mover {
             if drives {
                 tasks.spawn(own.clone().drive());
             }
-            own.follow(first).await;
+            own.follow(first, access).await;
         });
         Ok(mover)
     }
@@ -214,9 +216,8 @@ impl Mover {
         self.seen.borrow().moves.clone()
     }
 
-    async fn follow(&self, mut current: Generation) {
+    async fn follow(&self, mut current: Generation, access: watch::Sender<Access>) {
         let mut files = self.inputs.clone();
-        let access = watch::Sender::new(files.borrow().access.clone());
         let mut answers = follow_all(self.client.clone(), access.subscribe());
         loop {
             let seen = answers.borrow_and_update().clone();

@@ -2,18 +2,7 @@
 
 use quartet_client::database::Lsn;
 use quartet_pgwire::{SqlError, SqlState};
-
-/// A command for a logical slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SlotCommand {
-    Create {
-        temporary: bool,
-    },
-    /// At 0, the stream continues at the slot's own position.
-    Start(Lsn),
-    Alter,
-    Drop,
-}
+use quartet_topology::slots::SlotCommand;
 
 /// Returns the command with the name of its slot, or None for SQL and for commands that only show something.
 pub(super) fn parse(text: &str) -> Result<Option<(String, SlotCommand)>, SqlError> {

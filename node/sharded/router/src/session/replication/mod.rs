@@ -1,7 +1,7 @@
 //! Relays a logical replication connection to the primary of one shard.
 
 mod command;
-mod record;
+mod replicas;
 mod slots;
 mod sql;
 
@@ -57,9 +57,15 @@ pub(super) async fn serve(
                 primary.write(&request.split()).await?;
             }
             frame = primary.next() => {
-                relay.pass_on(&frame?, &mut client.out);
+                let mut begins_rows = relay.pass_on(&frame?, &mut client.out);
                 while client.out.len() < FLUSH_BYTES && let Some(frame) = primary.incoming.buffered()? {
-                    relay.pass_on(&frame, &mut client.out);
+                    begins_rows |= relay.pass_on(&frame, &mut client.out);
+                }
+                if begins_rows {
+                    // After an error, the client must not get these rows.
+                    let held = client.out.split();
+                    replicas::until_caught_up(&context.router.shards, &primary.target).await?;
+                    client.out.unsplit(held);
                 }
                 if !primary.is_still_primary().await {
                     client.out.clear();
@@ -105,7 +111,7 @@ impl Relay {
         let is_idle = self.unanswered == 0;
         if let Some((name, command)) = command::parse(text)? {
             let request = Request { database: &context.database, name: &name, command, is_idle };
-            match slots::admit(&context.router.shards, primary, &request).await? {
+            match slots::admit(&context.router, primary, &request).await? {
                 // If the connection closed too, `pg_recvlogical` would show only that.
                 Admission::Refused if is_idle && !self.is_in_transaction => {
                     return Ok(Some(slots::gap(&name)));
@@ -119,7 +125,8 @@ impl Relay {
         Ok(None)
     }
 
-    fn pass_on(&mut self, frame: &Frame<Backend>, out: &mut BytesMut) {
+    /// Returns true if the frame begins the result of a query that reads a table. The query has its snapshot by then.
+    fn pass_on(&mut self, frame: &Frame<Backend>, out: &mut BytesMut) -> bool {
         if frame.tag == Backend::ReadyForQuery {
             self.unanswered = self.unanswered.saturating_sub(1);
             self.is_in_transaction = frame.body.first() != Some(&TransactionStatus::Idle.into());
@@ -132,6 +139,7 @@ impl Relay {
             }
             _ => frame.write(out),
         }
+        self.last.reads_table && matches!(frame.tag, Backend::RowDescription | Backend::CopyOutResponse)
     }
 }
 

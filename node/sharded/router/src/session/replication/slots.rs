@@ -1,22 +1,14 @@
 //! Refuses a change stream that would have a gap, and protects it if the shard keeps change streams.
-//!
-//! Consumers create a missing slot again, and PostgreSQL then skips the changes in between without an error. So the routers
-//! keep a [`Record`] of each slot. The records are settings of a role on shard 0, which replicas, backups and moves copy.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_archive::superuser::LOCK_KEY;
-use quartet_client::database::Lsn;
 use quartet_pgwire::{SqlError, SqlState};
+use quartet_topology::slots::{self, Keeper, Slot, SlotCommand};
 
-use super::command::SlotCommand;
-use super::record::{Keeper, Record, Slot};
+use crate::session::Shared;
 use crate::shards::Shards;
 use crate::shards::connection::{QueryError, Result, ServerConnection};
 use crate::shards::topology::Target;
 
-const ROLE: &str = "\"replication:slots\"";
-/// The second key of an advisory lock.
-const LOCK: i32 = -59;
 /// The other slots of an instance are for replicas and moves.
 const SLOTS_MAX: usize = 32;
 
@@ -40,48 +32,42 @@ pub(super) enum Admission {
 
 /// Decides whether the command may be sent to the primary, and records it.
 pub(super) async fn admit(
-    shards: &Shards,
+    router: &Shared,
     primary: &mut ServerConnection,
     request: &Request<'_>,
 ) -> Result<Admission> {
-    let slot = inspect(shards, &primary.target, request).await?;
+    let shards = &router.shards;
+    let (incarnation, keeper) = current(shards, &primary.target)?;
+    let slot = inspect(shards, &primary.target, incarnation, request).await?;
     if slot.is_temporary || request.command == (SlotCommand::Create { temporary: true }) {
         return Ok(Admission::Complete);
     }
 
-    let keeper = keeper(shards, &primary.target)?;
-    let needs_protection =
-        matches!(request.command, SlotCommand::Start(_)) && !is_for_one_table(request.name);
+    let needs_protection = matches!(request.command, SlotCommand::Start(_));
     let may_alter = keeper.is_some() && !slot.is_active;
     let mut protects = slot.is_failover;
     if needs_protection && may_alter && !protects && slot.exists && request.is_idle {
         protects = make_failover_slot(primary, request.name).await?;
     }
 
-    let subject = format!("{} {} {}", primary.target.shard, request.database, request.name);
-    let record =
-        update(shards, &subject, |record| record.after(request.command, &slot, keeper, protects)).await?;
+    let key = slots::key(primary.target.shard.into(), request.database, request.name);
+    let record = router
+        .slot_records
+        .update(shards, &key, |record| record.after(request.command, &slot, keeper, protects))
+        .await?;
     if record.is_lost() {
         return Ok(Admission::Refused);
     }
     Ok(if needs_protection && !may_alter { Admission::UntilKept } else { Admission::Complete })
 }
 
-/// None unless the shard keeps change streams.
-fn keeper(shards: &Shards, primary: &Target) -> Result<Option<Keeper>> {
-    let (is_current, kept) = shards
-        .topology
-        .shard(primary.shard, |known| (known.term == primary.term && known.primary.is_some(), known.streams));
-    if !is_current {
-        return Err(super::primary_replaced().into());
-    }
-    Ok(kept.map(|kept| Keeper { incarnation: kept.writer, term: primary.term, since_term: kept.since_term }))
-}
-
-/// PostgreSQL gives such a name to the slot that a subscription needs only for the first copy of a table.
-fn is_for_one_table(name: &str) -> bool {
-    let subscription = name.strip_prefix("pg_").and_then(|rest| rest.split_once("_sync_"));
-    subscription.is_some_and(|(oid, _)| oid.parse::<u32>().is_ok())
+/// The incarnation of the primary, and whether it keeps change streams.
+fn current(shards: &Shards, primary: &Target) -> Result<(u64, Option<Keeper>)> {
+    let found = shards.topology.shard(primary.shard, |known| {
+        let is_current = known.term == primary.term && known.primary.is_some();
+        is_current.then_some((known.writer, known.streams))
+    });
+    found.ok_or_else(|| super::primary_replaced().into())
 }
 
 /// False if PostgreSQL refuses, as for an invalidated slot. The consumer's own command then shows whether it can continue.
@@ -93,36 +79,6 @@ async fn make_failover_slot(primary: &mut ServerConnection, name: &str) -> Resul
     }
 }
 
-/// Returns the new record. `subject` identifies the slot.
-async fn update(shards: &Shards, subject: &str, change: impl FnOnce(&Record) -> Record) -> Result<Record> {
-    let mut records = shards.admin("postgres", 0).await?;
-    let lock =
-        format!("BEGIN; SELECT md5({}), pg_advisory_xact_lock({LOCK_KEY}, {LOCK})", escape_literal(subject));
-    let hash = records.value(&lock).await?;
-    let keys = [format!("slot.n{hash}"), format!("protection.n{hash}")];
-
-    let mut stored = [String::new(), String::new()];
-    for (key, value) in keys.iter().zip(&mut stored) {
-        let read = format!(
-            "SELECT split_part(item, '=', 2) FROM pg_db_role_setting, unnest(setconfig) AS item \
-             WHERE setrole = to_regrole('{ROLE}') AND starts_with(item, '{key}=')"
-        );
-        *value = records.value(&read).await?;
-    }
-    let [origin, protection] = &stored;
-    let record = change(&Record { origin: origin.clone(), protection: protection.parse().ok() });
-
-    let wanted = [record.origin.clone(), record.protection.map(|it| it.to_string()).unwrap_or_default()];
-    for ((key, value), _) in keys.iter().zip(&wanted).zip(&stored).filter(|((_, new), old)| new != old) {
-        let change = if value.is_empty() { format!("RESET {key}") } else { format!("SET {key} = '{value}'") };
-        let create =
-            format!("DO $$ BEGIN IF to_regrole('{ROLE}') IS NULL THEN CREATE ROLE {ROLE}; END IF; END $$");
-        records.query(&format!("{create}; ALTER ROLE {ROLE} {change}")).await?;
-    }
-    records.query("COMMIT").await?;
-    Ok(record)
-}
-
 pub(super) fn gap(name: &str) -> SqlError {
     let why = format!("replication slot \"{name}\" cannot continue without a gap");
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, why).hint(
@@ -131,7 +87,7 @@ pub(super) fn gap(name: &str) -> SqlError {
     )
 }
 
-async fn inspect(shards: &Shards, primary: &Target, request: &Request<'_>) -> Result<Slot> {
+async fn inspect(shards: &Shards, primary: &Target, incarnation: u64, request: &Request<'_>) -> Result<Slot> {
     let Request { database, name, command, .. } = *request;
     // PostgreSQL 15 lacks the columns that are read as JSON. The first timeline has no history file.
     let sql = format!(
@@ -170,8 +126,9 @@ async fn inspect(shards: &Shards, primary: &Target, request: &Request<'_>) -> Re
     }
 
     Ok(Slot {
+        incarnation,
         history: format!("{system}-{timeline}"),
-        earlier: history_file.lines().filter_map(|line| earlier_history(&system, line)).collect(),
+        earlier: slots::earlier_histories(&system, &history_file),
         end: end.parse().map_err(|_| unreadable())?,
         exists,
         is_active: active == "t",
@@ -180,11 +137,4 @@ async fn inspect(shards: &Shards, primary: &Target, request: &Request<'_>) -> Re
         is_copy: synced == "true",
         confirmed: confirmed.parse().map_err(|_| unreadable())?,
     })
-}
-
-/// A line of a history file has a timeline and its end.
-fn earlier_history(system: &str, line: &str) -> Option<(String, Lsn)> {
-    let mut words = line.split_whitespace();
-    let timeline: u32 = words.next()?.parse().ok()?;
-    Some((format!("{system}-{timeline:08X}"), words.next()?.parse().ok()?))
 }

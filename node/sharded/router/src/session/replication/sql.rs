@@ -17,6 +17,8 @@ const ROUTERS_PREFIX: &str = "SET LOCAL quartet.";
 pub(super) struct LastQuery {
     /// A better error than the 42501 that PostgreSQL will send.
     pub(super) advice: Option<SqlError>,
+    /// This query names a table or a view, or an earlier one does whose answer is not complete.
+    pub(super) reads_table: bool,
     has_row_security: bool,
 }
 
@@ -41,6 +43,8 @@ impl LastQuery {
 
         // The commands of the replication protocol are no SQL.
         let statements = quartet_plan::read(text).unwrap_or_default();
+        let names_table = statements.iter().any(|statement| !statement.scan.relations.is_empty());
+        self.reads_table = names_table || self.reads_table && !is_idle;
         self.advice = statements.iter().find_map(|statement| match &statement.action {
             Action::Refused(error) if error.code == SqlState::INSUFFICIENT_PRIVILEGE => Some(error.clone()),
             _ => None,
