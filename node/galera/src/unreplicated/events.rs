@@ -4,6 +4,9 @@
 //! on the others. A full copy loses or duplicates that status. So the table `quartet.events` records it, and
 //! `ALTER EVENT … ENABLE` repairs it: this statement also disables the event on all other members.
 //!
+//! An `ALTER EVENT` that names no status, on a member that does not have it, erases the status everywhere. So the records
+//! are brought up to date before each `ALTER EVENT`.
+//!
 //! The repair stays out of the binary log, because a replica outside of the cluster may not have the event.
 
 use mysql_async::prelude::Queryable;
@@ -13,7 +16,7 @@ use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::peers::requests::Failure;
 use crate::schema::events::{EVENTS, RECORDS, ScheduledEvent, alter, select};
 use crate::server::config;
-use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
+use crate::server::sql::{CATCH_UP, NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
 pub(super) const PATH: &str = "/events";
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS quartet.events (db VARBINARY(256), name VARBINARY(256), \
@@ -43,7 +46,12 @@ pub(crate) fn is_scheduler_configured(config: &str) -> bool {
 
 pub(super) async fn read(sql: &Sql) -> Result<Vec<ScheduledEvent>, SqlError> {
     let mut connection = sql.connect().await?;
-    let events = within(READ_TIMEOUT, select(&mut connection, EVENTS)).await;
+    // The time of a change has only seconds, so it does not show that a member still has an earlier status.
+    let reading = async {
+        connection.query_drop(CATCH_UP).await?;
+        select(&mut connection, EVENTS).await
+    };
+    let events = within(READ_TIMEOUT, reading).await;
     disconnect(connection).await;
     events
 }
@@ -68,6 +76,19 @@ impl Unreplicated {
         }
         disconnect(connection).await;
         Ok(result?)
+    }
+
+    pub(super) async fn record_events(&self) -> Result<(), SqlError> {
+        let mut connection = self.sql.connect().await?;
+        within(WRITE_TIMEOUT, connection.query_drop(CATCH_UP)).await?;
+
+        for repair in self.survey(&mut connection).await?.repairs() {
+            if matches!(repair, Repair::Record(_)) {
+                within(WRITE_TIMEOUT, repair.apply(&mut connection)).await?;
+            }
+        }
+        disconnect(connection).await;
+        Ok(())
     }
 
     async fn survey(&self, connection: &mut Conn) -> Result<Survey, SqlError> {

@@ -23,6 +23,7 @@ const UNREADABLE: &str =
     "Quartet cannot read what this version of MariaDB replicates. Use the operator's image";
 const UNKNOWN_ZONE: &str =
     "The time zone of this session is not in mysql.time_zone_name. Set time_zone to an offset";
+const UNRECORDED: &str = "Quartet cannot record whether this event is enabled. Repeat this statement";
 const HELD: &str = "An initSql is running as the superuser. Repeat this statement";
 
 const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
@@ -57,6 +58,13 @@ impl Unreplicated {
         let checked = self.check_statement(&statement, &query, &proposal.text).await;
         let checked = checked.and_then(|()| settings.check(&statement, &query.text));
         self.allow_if_alone(checked).await?;
+
+        if statement.command() == ("ALTER", "EVENT")
+            && let Err(error) = self.record_events().await
+        {
+            tracing::warn!(error = chain(&error), "cannot record the events");
+            return Err(UNRECORDED.into());
+        }
 
         // `CREATE EVENT` and `ALTER EVENT` store the name of the zone, so an equal offset is not enough for them.
         let is_event = statement.command().1 == "EVENT";
