@@ -39,6 +39,13 @@ pub const GALERA: &[Program] = &[
 ];
 /// MariaDB's own tests, whose DDL is replayed on a GaleraCluster.
 pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];
+/// pip compiles the driver mysqlclient.
+const MYSQLCLIENT: &[Program] = &[
+    ("mariadb_config", "libmariadb-dev"),
+    ("pkg-config", "pkg-config"),
+    ("python3-config", "python3-dev"),
+    ("gcc", "gcc"),
+];
 /// For the tests of the chart's alerts.
 pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus"), ("prometheus", "prometheus")];
 /// For the test of the example that exports a user's own SQL metrics.
@@ -69,6 +76,13 @@ pub const REDIS_TOOLS: &[Program] = &[("redis-check-rdb", "redis-tools")];
 /// Clients with TLS, and a capture of what they and the members send.
 pub const TLS_TOOLS: &[Program] =
     &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];
+/// Programs that get the values of generated Secrets.
+pub const SECRET_CLIENTS: &[Program] = &[
+    ("curl", "curl"),
+    ("psql", "postgresql-client"),
+    ("redis-cli", "redis-tools"),
+    ("/usr/lib/python3/dist-packages/redis/client.py", "python3-redis"),
+];
 /// The packages for building the node image.
 pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
 /// For the later sections of the quickstart.
@@ -85,11 +99,13 @@ pub const SERVER_TESTS: &[&[Program]] = &[
     REDIS_TOOLS,
     GALERA,
     MARIADB_TESTS,
+    MYSQLCLIENT,
     PROMETHEUS,
     POSTGRES_EXPORTER,
 ];
 /// All that scenarios outside of the default run install.
-pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS, PROMETHEUS];
+pub const LONG_SCENARIOS: &[&[Program]] =
+    &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS, SECRET_CLIENTS, PROMETHEUS];
 
 /// The packages that would be installed.
 pub fn installable(programs: &[Program]) -> Vec<&'static str> {

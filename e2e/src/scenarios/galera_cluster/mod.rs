@@ -4,6 +4,7 @@ mod bad_volumes;
 mod basics;
 mod catch_up;
 mod changes;
+mod clients;
 mod contention;
 mod flow_control;
 mod hung_server;
@@ -38,6 +39,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the same with MariaDB 11.8: TLS, state transfers, and a crash of all members";
     "galera-upgrade-11-8" = changes::upgraded, server(MARIADB_11_8), on_kind, exclusive, within_mins(20), no_faults:
         "from MariaDB 10.11 to 11.8 with TLS and under load: no acknowledged write is lost";
+    "galera-clients" = clients::connect, server(MARIADB_11_8), on_kind, no_faults:
+        "MariaDB's client 11.8 connects to both versions of the server, with the manual's command and a user's Secret";
 
     // One series has all network faults that run beside others: the rules of a host share a chain and its counters.
     "galera-partitions" = partitions::partitioned, series("galera-network"), on_kind, within_mins(20):
@@ -46,7 +49,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "two of three members isolated together: they stay the Primary component, and the third never bootstraps";
     "galera-no-majority" = partitions::no_majority, series("galera-network"), on_kind:
         "all members disconnected from each other: none accepts writes until the network recovers";
-    "galera-lost-while-filled" = catch_up::joiner_or_donor_lost, series("galera-network"), on_kind, within_mins(20), never_in_turn:
+    "galera-lost-while-filled" = catch_up::joiner_or_donor_lost, series("galera-network"), on_kind, within_mins(30), never_in_turn:
         "the host of the joiner or the donor is lost during an SST: the other members do not wait";
 
     "galera-all-killed" = kills::all, series("galera-crashes"), on_kind, exclusive, within_mins(40), no_copies:

@@ -4,10 +4,12 @@
 
 mod appliers;
 mod busy;
+mod clients;
 #[cfg(feature = "long")]
 mod compared;
 mod corpus;
 mod dashboard;
+mod events;
 mod findings;
 mod gcache;
 mod import;
@@ -37,6 +39,7 @@ mod transfers;
 mod upgrade;
 mod votes;
 mod waits;
+mod writer;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -8,6 +8,7 @@ use quartet_client::{
     additions,
     galera::{Privileges, passwords},
     import::FILE,
+    login::Login,
 };
 use quartet_crds::galera_cluster::User;
 use serde_json::json;
@@ -103,27 +104,35 @@ pub fn user_credentials(valid: &Valid, seen: &LiveCluster, fresh: &str) -> Vec<S
         references.all(|secret| secret.name != *name)
             && (seen.own_secrets.contains_key(name) || !seen.user_secrets.contains_key(name))
     };
+    let host = format!("{}.{}.svc", parent.name, parent.namespace);
+
     let users = valid.spec.users.iter();
     users
         .filter(|user| user.password_secret_ref.is_none() || is_free(&names::user(&parent.name, &user.name)))
         .filter_map(|user| {
-            let mut password = password(valid, seen, user, fresh)?;
-            if user.password_secret_ref.is_some() {
-                password = secrets::text(quartet_input::text::line(std::str::from_utf8(&password.0).ok()?));
-            }
-            let mut data = BTreeMap::from([
-                (USERNAME.to_owned(), secrets::text(&user.name)),
-                (PASSWORD.to_owned(), password),
-                ("host".to_owned(), secrets::text(&format!("{}.{}.svc", parent.name, parent.namespace))),
-                ("port".to_owned(), secrets::text(&CLIENT_PORT.to_string())),
-            ]);
-            data.extend(
-                user.database.iter().map(|database| ("database".to_owned(), secrets::text(database))),
-            );
+            let password = password(valid, seen, user, fresh)?;
+            let password = quartet_input::text::line(std::str::from_utf8(&password.0).ok()?);
+            let database = user.database.as_deref().unwrap_or_default();
+            let login = Login { user: &user.name, password, host: &host, port: CLIENT_PORT, database };
+
+            let data = login_data(login);
             let live = user_secret(valid, seen, user);
             Some(secrets::secret(parent, names::user(&parent.name, &user.name), data, live))
         })
         .collect()
+}
+
+fn login_data(login: Login<'_>) -> BTreeMap<String, ByteString> {
+    let mut data = vec![
+        (USERNAME, login.user.to_owned()),
+        (PASSWORD, login.password.to_owned()),
+        ("host", login.host.to_owned()),
+        ("port", login.port.to_string()),
+        ("database", login.database.to_owned()),
+        ("uri", login.mariadb_uri()),
+    ];
+    data.extend(login.mariadb_jdbc_uri().map(|uri| ("jdbc-uri", uri)));
+    data.into_iter().map(|(key, value)| (key.to_owned(), secrets::text(&value))).collect()
 }
 
 /// Credentials of the proxies' statistics page: from the Secret that the spec names if it is valid, otherwise the

@@ -110,8 +110,7 @@ fn services_lead_clients_to_proxies_and_publish_members_that_are_not_ready() {
         let ports = service["spec"]["ports"].as_array().unwrap().iter();
         ports.map(|port| (port["port"].as_i64().unwrap(), port["targetPort"].as_i64().unwrap())).collect()
     };
-    let clients = value(services::clients(&valid));
-    assert_eq!(ports(&clients), [(3306, 3306), (3300, 3306)]);
+    let clients = value(services::clients(&valid, &[]));
     assert_eq!(clients["spec"]["selector"][names::COMPONENT], "proxy");
     assert_eq!(ports(&value(services::writer(&valid))), [(3306, 3307)]);
     assert_eq!(ports(&value(services::stats(&valid))), [(80, 8404)]);
@@ -122,13 +121,29 @@ fn services_lead_clients_to_proxies_and_publish_members_that_are_not_ready() {
 }
 
 #[test]
+fn the_balanced_port_leads_to_a_port_that_all_proxies_have() {
+    let targets = |proxies: &[&Value]| {
+        let pods: Vec<_> =
+            proxies.iter().map(|pod| serde_json::from_value((*pod).clone()).unwrap()).collect();
+        let ports = services::clients(&valid(|_| {}), &pods).spec.unwrap().ports.unwrap();
+        ports.into_iter().map(|port| (port.port, value(port.target_port))).collect::<Vec<_>>()
+    };
+    let current = proxy_pod(|_| {});
+    let mut released = current.clone();
+    released["spec"]["containers"][0]["ports"] = json!([{"name": "mysql", "containerPort": 3306}]);
+
+    assert_eq!(targets(&[&current, &current]), [(3306, json!(3306)), (3300, json!("balanced"))]);
+    assert_eq!(targets(&[&current, &released]), [(3306, json!(3306)), (3300, json!(3306))]);
+}
+
+#[test]
 fn client_services_have_the_type_and_annotations_of_the_spec() {
     let valid = valid(|spec| {
         let annotations = [("example.com/subnet".to_owned(), "private".to_owned())].into();
         let metadata = Some(PodMetadata { annotations, ..PodMetadata::default() });
         spec.writer_service = OuterService { r#type: ServiceType::LoadBalancer, metadata };
     });
-    let (clients, writer) = (value(services::clients(&valid)), value(services::writer(&valid)));
+    let (clients, writer) = (value(services::clients(&valid, &[])), value(services::writer(&valid)));
     assert_eq!(
         (&clients["spec"]["type"], &writer["spec"]["type"]),
         (&json!("ClusterIP"), &json!("LoadBalancer"))
@@ -238,6 +253,27 @@ fn generated_passwords_differ_and_do_not_change() {
     seen.own_secrets =
         made.into_iter().map(|secret| (secret.metadata.name.clone().unwrap(), secret)).collect();
     assert_eq!(passwords_secret(&valid, &seen, "another").data, passwords.data);
+}
+
+#[test]
+fn a_users_secret_has_urls_with_the_password_that_the_user_supplies() {
+    let valid = valid(|spec| {
+        spec.users[0].password_secret_ref = Some(SecretKeyRef { name: "own".into(), key: "word".into() });
+    });
+    let made = |password: &str| {
+        let mut seen = LiveCluster::default();
+        let own = serde_json::from_value(json!({"data": {"word": crate::children::secrets::text(password)}}));
+        seen.user_secrets.insert("own".into(), own.unwrap());
+        secrets::user_credentials(&valid, &seen, "fresh").remove(0)
+    };
+
+    let secret = made("a@b\n");
+    assert_eq!(text(&secret, "uri"), "mysql://app:a%40b@shop.default.svc:3306/beauty");
+    assert_eq!(
+        text(&secret, "jdbc-uri"),
+        "jdbc:mariadb://shop.default.svc:3306/beauty?user=app&password=a@b"
+    );
+    assert!(!made("a&b").data.unwrap().contains_key("jdbc-uri"));
 }
 
 #[test]
