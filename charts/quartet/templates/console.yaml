@@ -174,6 +174,7 @@ spec:
         - {port: 8100, protocol: TCP}
         - {port: 8080, protocol: TCP}
         - {port: 9000, protocol: TCP}
+        - {port: 3300, protocol: TCP}
         - {port: 3306, protocol: TCP}
         - {port: 5432, protocol: TCP}
         - {port: 8300, protocol: TCP}

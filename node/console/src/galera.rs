@@ -135,9 +135,7 @@ async fn load(api: &Api, path: &str, galera: &Galera) -> Result<PageData, Failur
         connections: value("Threads_connected").and_then(|count| count.parse().ok()),
         queries,
     };
-    let products = products::list(&mut conn).await?;
-    // Closes the connection in the background.
-    tokio::spawn(conn.disconnect());
+    let products = products::list(conn, galera).await?;
     let members = api.samples.add(path, current_node.clone(), sample);
     let queries = match &tables {
         Listed::Items(_) => {
@@ -192,7 +190,7 @@ fn row(
     let cells = html! {
         td {
             b { (member.name) }
-            @if galera.writer.as_ref() == Some(&member.name) { " " span.tag title="Target of the writer's Service" { "writer" } }
+            @if galera.writer.as_ref() == Some(&member.name) { " " span.tag title="Port 3306 leads to this member" { "writer" } }
             @if node == Some(&member.name) { " " span.tag { "current node" } }
             @if let Some(message) = &member.message { div.why { (message) } }
         }

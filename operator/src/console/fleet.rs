@@ -83,8 +83,12 @@ fn members(obj: &(impl ResourceExt + Serialize), replicas: i32, port: u16, token
     }
 }
 
+/// Members that are open without `auth.open` ignore it.
 fn token(obj: &impl ResourceExt, kind: Kind, auth: Option<&Auth>, key: &Key) -> Option<String> {
-    auth.and_then(|_| key.password(kind.path(), &obj.namespace()?, &obj.name_any()))
+    if auth.is_some_and(|auth| auth.open) {
+        return None;
+    }
+    key.password(kind.path(), &obj.namespace()?, &obj.name_any())
 }
 
 /// Addresses of the pods of a StatefulSet.
@@ -149,7 +153,7 @@ pub(super) fn of_galera(obj: &GaleraCluster, key: &Key, write: bool) -> Shown {
         database: database(
             obj,
             Kind::Galera,
-            galera_cluster::CLIENT_PORT,
+            galera_cluster::BALANCED_PORT,
             if write { DATABASE } else { "" },
             key,
         ),

@@ -2,8 +2,9 @@
 
 use quartet_client::storage::s3;
 use quartet_console::fleet::{Endpoint, Kind, LongWork, Notice, Summary, Usage};
-use quartet_crds::conditions::Reason;
-use serde_json::Value;
+use quartet_crds::{common::Auth, conditions::Reason};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{
     fleet::{condition, text},
@@ -12,7 +13,7 @@ use super::{
 use crate::{galera_cluster, names, sharded_database, storage_cluster, sync_cluster};
 
 /// The conditions that people should know of, each with the status that makes it so.
-const NOTICED: [(&str, &str); 14] = [
+const NOTICED: [(&str, &str); 13] = [
     ("Ready", "False"),
     ("Ready", "Unknown"),
     ("Accepted", "False"),
@@ -22,7 +23,6 @@ const NOTICED: [(&str, &str); 14] = [
     ("MetadataCopied", "False"),
     ("Moving", "True"),
     ("Importing", "True"),
-    ("WriterRequired", "True"),
     ("VolumesCannotGrow", "True"),
     ("ChangeStreamsProtected", "False"),
     ("QuorumAtRisk", "True"),
@@ -103,7 +103,8 @@ fn endpoints(kind: Kind, resource: &Value) -> Vec<Endpoint> {
         secrets,
     };
     let (http, redis) = if has_tls { ("https", "rediss") } else { ("http", "redis") };
-    let tokens = secrets(&spec["auth"]["tokens"], names::token);
+    let auth = Auth::deserialize(&spec["auth"]).ok();
+    let tokens = secrets(&json!(Auth::tokens_of(auth.as_ref())), names::token);
     match kind {
         Kind::Sync => vec![
             endpoint("HTTP, SQS", http, &name, sync_cluster::CLIENT_PORT, tokens.clone()),
@@ -114,10 +115,10 @@ fn endpoints(kind: Kind, resource: &Value) -> Vec<Endpoint> {
             endpoint("HTTP", http, &name, storage_cluster::CLIENT_PORT, tokens),
         ],
         Kind::Galera => {
-            let (port, users) = (galera_cluster::CLIENT_PORT, secrets(&spec["users"], names::user));
+            let users = secrets(&spec["users"], names::user);
             vec![
-                endpoint("All members", "mysql", &name, port, users.clone()),
-                endpoint("One writer", "mysql", &names::writer(&name), port, users),
+                endpoint("Writer", "mysql", &name, galera_cluster::CLIENT_PORT, users.clone()),
+                endpoint("All members", "mysql", &name, galera_cluster::BALANCED_PORT, users),
             ]
         }
         Kind::Sharded => {
@@ -130,7 +131,6 @@ fn endpoints(kind: Kind, resource: &Value) -> Vec<Endpoint> {
 #[cfg(test)]
 mod tests {
     use quartet_crds::conditions::Type;
-    use serde_json::json;
 
     use super::*;
 

@@ -11,14 +11,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{PageData, connect, failure};
-use crate::api::{Failure, detail};
-use crate::fleet::Resource;
+use crate::api::{Failure, TIMEOUT, detail};
+use crate::fleet::{Galera, Resource};
 use crate::live::Search;
 use crate::page::{self, TableRow, table};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS products (\
     id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, name VARCHAR(200) NOT NULL, price DECIMAL(12,2) NOT NULL, \
     stock INT UNSIGNED NOT NULL, version INT UNSIGNED NOT NULL DEFAULT 1) CHARACTER SET utf8mb4";
+/// Each request can reach another member, which may not have applied the previous change yet.
+const AWAIT_COMMITTED: &str = "SET SESSION wsrep_sync_wait = 7";
 /// MariaDB's errors for a missing table and a missing database.
 const NO_TABLE: [u16; 2] = [1146, 1046];
 /// Rows of a page.
@@ -66,27 +68,49 @@ impl Given {
 }
 
 /// None if there is no table yet.
-pub(super) async fn list(conn: &mut Conn) -> Result<Option<Vec<Product>>, Failure> {
+pub(super) async fn list(mut conn: Conn, galera: &Galera) -> Result<Option<Vec<Product>>, Failure> {
+    let reading = async move {
+        conn.query_drop(AWAIT_COMMITTED).await.map_err(failure)?;
+        select(conn).await
+    };
+    match tokio::time::timeout(TIMEOUT, reading).await {
+        Ok(products) => products,
+        // A long ALTER TABLE holds up such reads, and the page must still show that statement.
+        Err(_) => select(connect(galera).await?).await,
+    }
+}
+
+async fn select(mut conn: Conn) -> Result<Option<Vec<Product>>, Failure> {
     let read = format!(
         "SELECT id, name, CAST(price AS CHAR), stock, version FROM products ORDER BY id DESC LIMIT {ROWS}"
     );
     let product = |(id, name, price, stock, version)| Product { id, name, price, stock, version };
-    match conn.query_map(read, product).await {
+    let products = conn.query_map(read, product).await;
+    // Closes the connection in the background.
+    tokio::spawn(conn.disconnect());
+
+    match products {
         Ok(products) => Ok(Some(products)),
         Err(mysql_async::Error::Server(error)) if NO_TABLE.contains(&error.code) => Ok(None),
         Err(error) => Err(failure(error)),
     }
 }
 
-pub(super) async fn make_table(resource: Resource) -> Result<StatusCode, Failure> {
+async fn connect_for_change(resource: Resource) -> Result<Conn, Failure> {
     let mut conn = connect(&detail!(resource, GaleraCluster)).await?;
+    conn.query_drop(AWAIT_COMMITTED).await.map_err(failure)?;
+    Ok(conn)
+}
+
+pub(super) async fn make_table(resource: Resource) -> Result<StatusCode, Failure> {
+    let mut conn = connect_for_change(resource).await?;
     conn.query_drop(TABLE).await.map_err(failure)?;
     Ok(StatusCode::CREATED)
 }
 
 pub(super) async fn create(resource: Resource, body: Body) -> Result<(StatusCode, Json<Value>), Failure> {
     let Given { name, price, stock, .. } = body::read::<Given>(body)?.check()?;
-    let mut conn = connect(&detail!(resource, GaleraCluster)).await?;
+    let mut conn = connect_for_change(resource).await?;
     let insert = "INSERT INTO products (name, price, stock) VALUES (?, ?, ?)";
     conn.exec_drop(insert, (name, price, stock)).await.map_err(failure)?;
     Ok((StatusCode::CREATED, Json(json!({"id": conn.last_insert_id()}))))
@@ -104,7 +128,7 @@ pub(super) async fn change(
     let version = version.ok_or_else(|| {
         Failure::Invalid("version: is missing; it is that of the product as it was seen".into())
     })?;
-    let mut conn = connect(&detail!(resource, GaleraCluster)).await?;
+    let mut conn = connect_for_change(resource).await?;
     let update = "UPDATE products SET name = ?, price = ?, stock = ?, version = version + 1 WHERE id = ? AND version = ?";
     conn.exec_drop(update, (name, price, stock, id, version)).await.map_err(failure)?;
     if conn.affected_rows() == 0 {
@@ -116,7 +140,7 @@ pub(super) async fn change(
 }
 
 pub(super) async fn delete(resource: Resource, Path((_, _, id)): One) -> Result<StatusCode, Failure> {
-    let mut conn = connect(&detail!(resource, GaleraCluster)).await?;
+    let mut conn = connect_for_change(resource).await?;
     conn.exec_drop("DELETE FROM products WHERE id = ?", (id,)).await.map_err(failure)?;
     Ok(StatusCode::NO_CONTENT)
 }
