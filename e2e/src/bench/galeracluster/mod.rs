@@ -1,4 +1,4 @@
-//! Benchmarks of GaleraCluster: the cost of the proxy, replication, TLS and the archive for inserts, DDL beside plain
+//! Benchmarks of GaleraCluster: the cost of the proxy, replication, the defaults and the archive for inserts, DDL beside plain
 //! Galera, and the time without acknowledged writes after servers are killed.
 
 mod peers;
@@ -25,13 +25,13 @@ use crate::stage::Stage;
 use crate::up;
 use crate::wait::until;
 
-const TABLES: [&str; 5] = ["inserts", "ddl", "tls", "archive", "outages"];
+const TABLES: [&str; 5] = ["inserts", "ddl", "defaults", "archive", "outages"];
 /// Those of the tables `inserts` and `ddl`.
 const SYSTEMS: [&str; 4] = ["proxy", "member", "plain-galera", "single"];
 const IMAGES: &str = "QUARTET_BENCH_IMAGES";
 const PLAN: Plan = Plan { operation: "insert", clients: &[1, 16], rounds: 5, length: Length::USUAL };
-/// The cluster with `tls.required`.
-const SECURED: &str = "secured";
+/// The cluster without TLS between its members, like the compared servers.
+const UNENCRYPTED: &str = "unencrypted";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS inserts (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, value CHAR(100) NOT NULL)";
 const INSERT: &str = "INSERT INTO inserts (value) VALUES (REPEAT('x', 100))";
@@ -56,33 +56,17 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     };
     let test_cluster = up::bring_up(paths, progress, &options).await?;
     let stage = Stage::create(test_cluster.client, "bench-galeracluster", test_cluster.images).await?;
-    let secured = async {
-        let mut spec = Cluster::spec(MEMBERS);
-        spec["tls"] = json!({"enabled": true, "required": true});
-        if wanted.contains(&"tls") {
-            Cluster::create(&stage, SECURED, spec).await.map(Some)
-        } else {
-            Ok(None)
-        }
-    };
-    let plain = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS));
-    let (cluster, secured) = tokio::try_join!(Box::pin(plain), Box::pin(secured))?;
     let mut result = json!({"images": images});
-    if let Some(secured) = secured {
-        let rows =
-            async { Ok((with_and_without_tls(&cluster, &secured, progress).await?, "done".to_owned())) };
-        result["tls"] = progress.step("inserts per second, with and without TLS", Box::pin(rows)).await?;
-        if wanted != ["tls"] {
-            secured.delete_with_pods(RECOVERY_DEADLINE).await?;
-        }
+    let wants_any = |tables: &[&str]| tables.iter().any(|table| wanted.contains(table));
+
+    let mut unencrypted = None;
+    if wants_any(&["inserts", "ddl", "defaults"]) {
+        let mut spec = Cluster::spec(MEMBERS);
+        spec["tls"] = json!({"enabled": false});
+        unencrypted = Some(Box::pin(Cluster::create(&stage, UNENCRYPTED, spec)).await?);
     }
-    if wanted.contains(&"archive") {
-        let rows = async { Ok((with_and_without_archive(&cluster, progress).await?, "done".to_owned())) };
-        result["archive"] =
-            progress.step("inserts per second, with and without the archive", Box::pin(rows)).await?;
-    }
-    if wanted.contains(&"inserts") || wanted.contains(&"ddl") {
-        let started = async { Ok((servers(&cluster, &systems).await?, "done".to_owned())) };
+    if let Some(cluster) = unencrypted.as_ref().filter(|_| wants_any(&["inserts", "ddl"])) {
+        let started = async { Ok((servers(cluster, &systems).await?, "done".to_owned())) };
         let mut servers = progress.step("the compared servers", Box::pin(started)).await?;
         for (table, work, plan) in [("inserts", Work::Insert, PLAN), ("ddl", Work::Ddl, DDL_PLAN)] {
             if wanted.contains(&table) {
@@ -96,10 +80,28 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         }
         peers::remove(&stage).await?;
     }
-    if wanted.contains(&"outages") {
-        let times = async { Ok((kills(cluster, progress).await?, "done".to_owned())) };
-        result["outages"] = progress.step("servers killed under load", Box::pin(times)).await?;
-        result["kills"] = json!(KILLS);
+
+    if wants_any(&["defaults", "archive", "outages"]) {
+        let cluster = Box::pin(Cluster::create(&stage, NAME, Cluster::spec(MEMBERS))).await?;
+        if let Some(unencrypted) = unencrypted {
+            if wanted.contains(&"defaults") {
+                let rows =
+                    async { Ok((defaults(&cluster, &unencrypted, progress).await?, "done".to_owned())) };
+                result["defaults"] =
+                    progress.step("inserts per second, by port and TLS", Box::pin(rows)).await?;
+            }
+            unencrypted.delete_with_pods(RECOVERY_DEADLINE).await?;
+        }
+        if wanted.contains(&"archive") {
+            let rows = async { Ok((with_and_without_archive(&cluster, progress).await?, "done".to_owned())) };
+            result["archive"] =
+                progress.step("inserts per second, with and without the archive", Box::pin(rows)).await?;
+        }
+        if wanted.contains(&"outages") {
+            let times = async { Ok((kills(cluster, progress).await?, "done".to_owned())) };
+            result["outages"] = progress.step("servers killed under load", Box::pin(times)).await?;
+            result["kills"] = json!(KILLS);
+        }
     }
     stage.clear().await?;
     Ok(result)
@@ -190,16 +192,22 @@ async fn status(connection: &mut Conn, variable: &str) -> Result<String> {
     Ok(row.unwrap_or_default().1)
 }
 
-/// Two equal clusters, each through its proxy. The client verifies the certificate and its name.
-async fn with_and_without_tls(plain: &Cluster, secured: &Cluster, progress: &Progress) -> Result<Value> {
-    let ca = secured.secret_value(&format!("{SECURED}-ca"), "ca.crt").await?;
+/// The defaults beside each other choice. The client with TLS verifies the certificate and its name.
+async fn defaults(cluster: &Cluster, unencrypted: &Cluster, progress: &Progress) -> Result<Value> {
+    let ca = cluster.secret_value(&format!("{NAME}-ca"), "ca.crt").await?;
     let tls = SslOpts::default()
         .with_root_certs(vec![ca.into_bytes().into()])
         .with_disable_built_in_roots(true)
         // This machine cannot resolve the Service's name.
-        .with_danger_tls_hostname_override(Some(format!("{SECURED}-writer.{}.svc", secured.stage.namespace)));
-    let servers =
-        [proxied("without TLS", plain, None).await?, proxied("with TLS", secured, Some(tls)).await?];
+        .with_danger_tls_hostname_override(Some(format!("{NAME}.{}.svc", cluster.stage.namespace)));
+    let account = cluster.balanced_account().await?;
+
+    let servers = [
+        proxied("defaults", cluster, None).await?,
+        Server { account, ..proxied("balanced", cluster, None).await? },
+        proxied("clients with TLS", cluster, Some(tls)).await?,
+        proxied("members without TLS", unencrypted, None).await?,
+    ];
     rates::compare(&servers, &Plan { rounds: 3, ..PLAN }, progress).await
 }
 
@@ -222,10 +230,10 @@ async fn with_and_without_archive(plain: &Cluster, progress: &Progress) -> Resul
     Ok(rows)
 }
 
-/// The writer's Service, with the table.
+/// The default port, with the table.
 async fn proxied(name: &'static str, cluster: &Cluster, tls: Option<SslOpts>) -> Result<Server> {
     let containers = containers(&[cluster.member_pods().await?, cluster.proxy_pods().await?].concat())?;
-    let account = cluster.writer_account().await?;
+    let account = cluster.account().await?;
     let server = Server { name, account, tls, containers, members: MEMBERS, work: Work::Insert };
     let connect = async || Ok(server.client(0).await?.connection);
     let mut client = until(&format!("a connection {name}"), SOON, connect).await?;
@@ -266,16 +274,16 @@ fn containers(pods: &[Pod]) -> Result<Vec<String>> {
     pods.iter().map(|pod| Ok(Target::of(pod)?.container_id)).collect()
 }
 
-/// The member to which the writer's Service leads.
+/// The member to which the default port leads.
 async fn writer(account: &Account) -> Result<u16> {
     let name: Option<String> = account.connect().await?.query_first("SELECT @@wsrep_node_name").await?;
     let ordinal = name.as_deref().and_then(|name| name.rsplit_once('-')?.1.parse().ok());
     ordinal.with_context(|| format!("{name:?} is not a member"))
 }
 
-/// Measures the longest time without an acknowledged write, with the scenarios' load on the writer's Service.
+/// Measures the longest time without an acknowledged write, with the scenarios' load on the default port.
 async fn kills(cluster: Cluster, progress: &Progress) -> Result<Value> {
-    let account = cluster.writer_account().await?;
+    let account = cluster.account().await?;
     let load = stand::load(&cluster, &account, Options::default()).await?;
     let test = LoadedCluster { cluster, load };
     let (mut of_writer, mut of_all) = (Vec::new(), Vec::new());
