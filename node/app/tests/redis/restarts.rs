@@ -1,5 +1,7 @@
 //! What is left of the cache after members have stopped.
 
+mod stops;
+
 use quartet_client::partition_of;
 use quartet_test_support::{Cluster, MEMBERS, Signal, sized, until};
 

@@ -83,6 +83,10 @@ pub trait Role: Send + Sync + 'static {
         false
     }
 
+    /// Called once during a shutdown, early enough to finish what is running. From then on, the ports that the role serves
+    /// by itself start no new command, and [`Self::is_handing_over`] is true until the running ones have their answers.
+    fn stop_accepting(&self) {}
+
     /// Background work. Dropped when the member stops, after the last request was answered.
     async fn work(self: Arc<Self>) {}
 }

@@ -281,7 +281,9 @@ impl Running {
         let deadline = Instant::now() + self.drain_timeout;
         tracing::info!("draining");
         self.shell.drain();
-        let _: Result<(), _> = tokio::time::timeout_at(deadline.into(), self.hand_over()).await;
+
+        let handover = tokio::time::timeout_at(deadline.into(), self.hand_over());
+        let _: (Result<(), _>, ()) = join(handover, self.stop_accepting_when_quiet()).await;
         while (!self.shell.is_quiet(self.quiet) || self.role.is_handing_over()) && Instant::now() < deadline {
             tokio::time::sleep(POLL).await;
         }
@@ -293,6 +295,15 @@ impl Running {
         self.work.abort();
         self.replica.stop().await;
         tracing::info!("stopped");
+    }
+
+    /// Leaves at least half of the drain's time to the commands that are running then.
+    async fn stop_accepting_when_quiet(&self) {
+        let began = Instant::now();
+        while !self.shell.is_quiet(self.quiet) && began.elapsed() < self.drain_timeout / 2 {
+            tokio::time::sleep(POLL).await;
+        }
+        self.role.stop_accepting();
     }
 
     async fn hand_over(&self) {

@@ -181,7 +181,12 @@ impl Role for Service {
     }
 
     fn is_handing_over(&self) -> bool {
-        self.cache.is_handing_over()
+        // In this order, because a command that is still running may take locks.
+        self.redis.closing.is_waiting() || self.cache.is_handing_over()
+    }
+
+    fn stop_accepting(&self) {
+        self.redis.closing.close();
     }
 
     async fn work(self: Arc<Self>) {

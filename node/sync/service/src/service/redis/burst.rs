@@ -45,6 +45,11 @@ pub(super) async fn send(service: &Service, writes: &[Write<'_>]) -> Option<Resu
         return None;
     }
 
+    // If this member ended before the writes arrived, the homes would drop the keys.
+    if service.replicated.shell.is_draining() {
+        return None;
+    }
+
     let parts = by_partition(writes)?;
     let names = parts.iter().map(|(partition, part)| (*partition, part.keys.clone())).collect();
     let locked = service.cache.lock_burst(names).await?;

@@ -39,8 +39,10 @@ const REQUEST_COPIES: usize = 4;
 const OWN_BYTES: usize = 16 << 10;
 /// How long a client may take to log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// While the member drains, connections end after this time, so that clients connect to other members.
+/// While the member drains, idle connections end after this time, so that clients connect to other members.
 const DRAIN: Duration = Duration::from_secs(1);
+/// The same for connections that are never idle. They end between two commands.
+const BUSY_DRAIN: Duration = Duration::from_secs(2);
 
 struct Connection {
     reader: ReadHalf,
@@ -59,6 +61,8 @@ struct Connection {
     has_more: bool,
     /// When requests have last arrived, or replies were last sent.
     collects_since: Instant,
+    /// When the first command arrived during the member's drain.
+    draining_since: Option<Instant>,
 }
 
 pub(super) fn refuse(stream: TcpStream) {
@@ -96,6 +100,7 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             ran_at: None,
             has_more: false,
             collects_since: Instant::now(),
+            draining_since: None,
         }
         .run(&service)
         .await
@@ -117,10 +122,16 @@ impl Connection {
         let login_until = Instant::now() + CLIENT_TIMEOUT;
         let mut arguments = Vec::new();
 
-        while let Some(needed_bytes) = self.execute_arrived(service, &mut arguments).await? {
+        loop {
+            let busy = service.redis.closing.busy();
+            let Some(needed_bytes) = self.execute_arrived(service, &mut arguments).await? else {
+                return self.close().await;
+            };
+            drop(busy);
+
             if let Err(no_memory) = self.make_room(needed_bytes).await {
                 self.reply(&no_memory.into());
-                break;
+                return self.close().await;
             }
 
             let deadline = self.read_deadline(login_until);
@@ -145,8 +156,6 @@ impl Connection {
             self.share.moved(read_bytes);
             self.has_more = self.input.len() == self.input.capacity();
         }
-
-        self.close().await
     }
 
     /// Executes all complete requests, and sends their replies. Returns the least size of the next request, or None to
@@ -174,6 +183,8 @@ impl Connection {
                     start += length;
                     continue;
                 }
+                // The commands in the pipeline are dropped too, so the client has a reply for each command that has run.
+                Parsed::Complete(_) if self.must_end(service) => return Ok(None),
                 Parsed::Complete(length) => {
                     let answered_bytes = self.answer_hits(start, length, arguments);
                     if answered_bytes > 0 {
@@ -237,6 +248,16 @@ impl Connection {
                 self.flush().await?;
             }
         }
+    }
+
+    /// Whether the member drains, and takes no more commands of this connection.
+    fn must_end(&mut self, service: &Service) -> bool {
+        if !service.replicated.shell.is_draining() {
+            self.draining_since = None;
+            return false;
+        }
+        let since = self.draining_since.get_or_insert_with(Instant::now);
+        service.redis.closing.is_closed() || since.elapsed() >= BUSY_DRAIN
     }
 
     /// Executes the request at this place of the input, or adds it to the pipeline. False if there is no memory for it.

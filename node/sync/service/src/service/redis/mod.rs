@@ -52,11 +52,12 @@
 //!
 //! [`scripts`] finds the script for `EVAL` and its relatives. [`database`] has the commands for a whole database, such as
 //! `SCAN`. [`multi_key`] has `RENAME` and `MSETNX` until all members support transactions. [`memory`] counts a command's
-//! replies towards the share.
+//! replies towards the share. [`closing`] lets a shutdown wait for the commands that are running.
 
 mod batch;
 mod burst;
 mod cache;
+mod closing;
 mod connection;
 mod database;
 mod memory;
@@ -99,6 +100,7 @@ pub struct Settings {
 /// What all connections share.
 #[derive(Default)]
 pub(super) struct Clients {
+    pub(super) closing: closing::Closing,
     connected: AtomicUsize,
     filled: Mutex<FilledFamilies>,
     sources: Mutex<scripts::Sources>,
@@ -152,6 +154,7 @@ impl Service {
             };
 
             match accepted {
+                Ok(_) if self.redis.closing.is_closed() => {}
                 Ok((stream, _)) if is_full => connection::refuse(stream),
                 Ok((stream, _)) => {
                     id += 1;
