@@ -69,12 +69,14 @@ pub struct SyncClusterSpec {
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self in [1, 3, 5, 7]").message("replicas must be 1, 3, 5 or 7"))]
     pub replicas: i32,
-    /// Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable.
+    /// Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable. With one, the Redis
+    /// port behaves like one Redis. Several are for a cache that outgrows one member.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 64))]
     #[x_kube(
         validation = Rule::new("self >= 1 && self <= 64").message("partitions must be between 1 and 64"),
-        validation = Rule::new("self == oldSelf").message("partitions is immutable"),
+        validation = Rule::new("self == oldSelf")
+            .message("partitions is immutable; set it to the number that the cluster has. Up to version 0.7, the default was 8"),
     )]
     pub partitions: i32,
     #[serde(default)]
@@ -99,7 +101,7 @@ pub struct SyncClusterSpec {
     /// The Service for clients, `NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<OuterService>,
-    /// Without this field, HTTP, SQS and Redis clients need no token.
+    /// The tokens of HTTP, SQS and Redis clients. Default: one token, which is generated in the Secret `NAME-token-app`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<common::Auth>,
     #[serde(flatten)]
@@ -111,7 +113,7 @@ fn default_replicas() -> i32 {
 }
 
 fn default_partitions() -> i32 {
-    8
+    1
 }
 
 impl Default for SyncClusterSpec {
@@ -159,8 +161,8 @@ pub struct QueueSpec {
     #[x_kube(validation = Rule::new("self >= 1 && self <= 1000")
         .message("queue.maxDeliveries must be between 1 and 1000"))]
     pub max_deliveries: i32,
-    /// Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429. The volume and the memory
-    /// also limit all partitions together.
+    /// Maximum size of all queues, at least 1Mi. Beyond it, publishing returns 429. With several partitions, each has this
+    /// limit. The volume and the memory also limit the queues.
     #[serde(default = "default_queue_bytes")]
     #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('1Mi')) >= 0")
         .message("queue.maxBytes must be at least 1Mi"))]
@@ -208,8 +210,8 @@ pub struct CacheSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub durable_keys: Vec<String>,
-    /// Keys that are only kept in memory, even if they are set with NX. Patterns as for `durableKeys`, which wins if
-    /// both match.
+    /// Keys that are only kept in memory, even if they have no TTL or are set with NX. Patterns as for `durableKeys`, which
+    /// wins if both match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub evictable_keys: Vec<String>,
@@ -308,6 +310,9 @@ pub struct SyncClusterStatus {
     pub recovery: Option<RecoveryStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
+    /// True while the members need no token from clients. The resource then stays open until its spec has `auth`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
     #[serde(flatten)]

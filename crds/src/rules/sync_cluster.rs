@@ -8,10 +8,10 @@ use crate::{quantity::Bytes, sync_cluster::SyncCluster};
 const KIND: Validator = Validator::of::<SyncCluster>();
 
 #[test]
-fn an_empty_spec_is_three_members_with_eight_partitions() {
+fn an_empty_spec_is_three_members_with_one_partition() {
     KIND.accepts(&json!({}));
     let spec = resource::<SyncCluster>("demo", &json!({})).spec;
-    assert_eq!((spec.replicas, spec.partitions, spec.storage.size), (3, 8, Bytes::new("1Gi")));
+    assert_eq!((spec.replicas, spec.partitions, spec.storage.size), (3, 1, Bytes::new("1Gi")));
     assert_eq!(spec.queue.visibility_timeout.as_str(), "15s");
 }
 
@@ -29,6 +29,8 @@ fn partitions_are_bounded() {
 fn partitions_never_change() {
     KIND.accepts_update(&json!({"partitions": 4, "replicas": 5}), &json!({"partitions": 4}));
     KIND.refuses_update(&json!({"partitions": 16}), &json!({}), "partitions is immutable");
+    // A manifest without the field gets the default.
+    KIND.refuses_update(&json!({}), &json!({"partitions": 8}), "set it to the number that the cluster has");
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub(crate) struct Cluster {
     #[arg(long = "cluster", env = "QUARTET_CLUSTER", default_value = "sync")]
     pub(crate) name: String,
     /// Number of partitions, 1 to 64; cannot be changed later
-    #[arg(long, env = "QUARTET_PARTITIONS", default_value = "8", value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, env = "QUARTET_PARTITIONS", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) partitions: u16,
     /// Default TTL of locks
     #[arg(long, env = "QUARTET_LOCK_DEFAULT_TTL", value_parser = between("1ms", "24h"), default_value = "30s")]
@@ -63,7 +63,7 @@ pub(crate) struct Queue {
     /// Deliveries after which a message goes to the dead-letter queue, 1 to 1000
     #[arg(long = "queue-max-deliveries", env = "QUARTET_QUEUE_MAX_DELIVERIES", value_parser = clap::value_parser!(u32).range(1..=1000), default_value = "16")]
     pub(crate) max_deliveries: u32,
-    /// Maximum size of all queues of a partition, at least 1Mi
+    /// Maximum size of all queues, or with several partitions of those in each; at least 1Mi
     #[arg(id = "queue_max_bytes", long = "queue-max-bytes", env = "QUARTET_QUEUE_MAX_BYTES", value_parser = large, default_value = "256Mi")]
     pub(crate) max_bytes: u64,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Cache {
     /// Keys that survive a crash and are never evicted: patterns like 'session:*,cart:*', or a JSON list of them
     #[arg(long, env = "QUARTET_DURABLE_KEYS", value_name = "PATTERNS")]
     durable_keys: Vec<String>,
-    /// Keys that are only kept in memory, even if they are set with NX; --durable-keys wins if both match
+    /// Keys that are only kept in memory, even if they have no TTL or are set with NX; --durable-keys wins if both match
     #[arg(long, env = "QUARTET_EVICTABLE_KEYS", value_name = "PATTERNS")]
     evictable_keys: Vec<String>,
 }

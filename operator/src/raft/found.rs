@@ -225,8 +225,8 @@ fn adopt(view: &ClusterView<'_>, cluster: Uuid) -> Plan {
             Reason::ForeignMember,
             format!(
                 "The volumes contain cluster {cluster} with {held} partitions, but spec.partitions is \
-                 {desired}. To use their data, delete this resource and create it with {held} partitions. To \
-                 start without it, create the resource under another name."
+                 {desired}. To use their data, delete this resource and create it with spec.partitions: \
+                 {held}. To start without it, create the resource under another name."
             ),
         )
         .advising_deletion()

@@ -154,7 +154,8 @@ impl Snapshots {
         if groups != self.groups {
             let own = self.groups;
             return Err(Error::new(format!(
-                "spec.{word}s is {own}, but must be {groups} as in the backup {name}"
+                "spec.{word}s is {own}, but must be {groups} as in the backup {name}; delete this resource, and create \
+                 it with spec.{word}s: {groups}"
             )));
         }
         // A full cluster can be slightly above its capacity, and must fit into one of the same size.
