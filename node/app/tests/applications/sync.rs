@@ -22,9 +22,11 @@ fn redis_py() -> Command {
 
 #[tokio::test]
 async fn redis_py_and_phpredis_keep_sessions_take_locks_and_publish() {
-    let cluster = start("8").await;
-    run_script(redis_py(), "work.py", &[], &cluster);
-    run_script(Command::new("php"), "work.php", &[], &cluster);
+    for partitions in ["1", "8"] {
+        let cluster = start(partitions).await;
+        run_script(redis_py(), "work.py", &[], &cluster);
+        run_script(Command::new("php"), "work.php", &[], &cluster);
+    }
 }
 
 #[tokio::test]

@@ -1,3 +1,5 @@
+import org.springframework.cache.Cache;
+import org.springframework.data.redis.RedisSystemException;
 import org.springframework.data.redis.cache.RedisCacheManager;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.RedisTemplate;
@@ -12,6 +14,31 @@ public class Spring {
         var factory = new LettuceConnectionFactory("127.0.0.1", port);
         factory.afterPropertiesSet();
         var cache = RedisCacheManager.create(factory).getCache("books");
+        switch (System.getenv("STEP")) {
+            case "commands" -> useCommands(cache);
+            // The other steps have a room of 512 KiB, which holds about 400 pages.
+            case "almost full" -> check(fill(cache, 340) == 340);
+            case "full" -> check(fill(cache, 3000) < 500);
+            case "evictable" -> check(fill(cache, 3000) == 3000 && cache.get(0) == null && cache.get(2999) != null);
+            default -> check(false);
+        }
+        useSession(factory);
+    }
+
+    /** Returns how many pages were cached before the first OOM. */
+    static int fill(Cache cache, int pages) {
+        for (int page = 0; page < pages; page++) {
+            try {
+                cache.put(page, "x".repeat(1000));
+            } catch (RedisSystemException error) {
+                check(error.getCause().getMessage().startsWith("OOM"));
+                return page;
+            }
+        }
+        return pages;
+    }
+
+    static void useCommands(Cache cache) throws Exception {
         cache.put(1, "a");
         check(cache.get(1, () -> "b").equals("a") && cache.get(2, () -> "b").equals("b"));
         check(cache.putIfAbsent(3, "c") == null && cache.putIfAbsent(3, "d").get().equals("c"));
@@ -19,7 +46,9 @@ public class Spring {
         check(cache.get(1) == null && cache.retrieve(2).get() != null);
         cache.clear();
         check(cache.get(2) == null && cache.get(3) == null);
+    }
 
+    static void useSession(LettuceConnectionFactory factory) {
         var template = new RedisTemplate<String, Object>();
         template.setConnectionFactory(factory);
         template.setKeySerializer(RedisSerializer.string());
