@@ -14,6 +14,8 @@ const BODY_MAX: usize = 16 << 20;
 pub(super) struct Connection {
     stream: BufReader<ReadHalf>,
     out: WriteHalf,
+    /// The lines that every request has.
+    headers: String,
     host: SocketAddr,
 }
 
@@ -27,7 +29,12 @@ impl Connection {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
         let (stream, out) = security.connect(stream).await?.split();
-        Ok(Self { stream: BufReader::new(stream), out, host })
+        Ok(Self { stream: BufReader::new(stream), out, headers: format!("host: {host}\r\n"), host })
+    }
+
+    pub(super) fn with_token(mut self, token: &str) -> Self {
+        self.headers.extend(["authorization: Bearer ", token, "\r\n"]);
+        self
     }
 
     /// Posts JSON. Returns the status and body of the response.
@@ -59,7 +66,7 @@ impl Connection {
 
     /// `rest` contains the headers of the body, an empty line, and the body.
     async fn ask(&mut self, method: &str, path: &str, rest: &str) -> Result<(u16, Vec<u8>)> {
-        let request = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\n{rest}", self.host);
+        let request = format!("{method} {path} HTTP/1.1\r\n{}{rest}", self.headers);
         self.send(&[request.as_bytes()]).await
     }
 

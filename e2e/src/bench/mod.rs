@@ -72,7 +72,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "sync-backlog" = synccluster::backlog::run:
         "memory and pauses of locks with 1,000,000 messages of 1 KiB: publishing, catching up and restarting";
     "sync-cache" = synccluster::costs::run:
-        "first reads and hits with and without evictions, commands on large collections, pipelines between zones, and 300,000 durable keys, compared with Redis";
+        "first reads and hits with and without evictions, commands on large collections, requests of libraries and pipelines between distant members, and 300,000 durable keys, compared with Redis";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:

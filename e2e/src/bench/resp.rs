@@ -13,6 +13,13 @@ impl Redis {
         Connection::open(address).await.map(Self)
     }
 
+    /// Connects with the token of the benchmarks.
+    pub(super) async fn log_in(address: SocketAddr) -> Result<Self> {
+        let mut client = Self::open(address).await?;
+        client.command(&["AUTH", super::tls::TOKEN]).await?;
+        Ok(client)
+    }
+
     /// Sends all commands at once, and reads their replies. Spaces separate the words of a command.
     pub(super) async fn pipeline(&mut self, commands: &[String]) -> Result<()> {
         let request = commands.join("\r\n") + "\r\n";

@@ -21,7 +21,7 @@ const WRITERS: usize = 40;
 
 pub(in crate::bench) async fn files(paths: &Paths, progress: &Progress) -> Result<Value> {
     let mut store =
-        Store::quartet(&super::node(paths, progress).await?, &crate::bench::data(paths), 1).await?;
+        Store::open_quartet(&super::node(paths, progress).await?, &crate::bench::data(paths), 1).await?;
     let (client, mut table, mut files) = (StorageClient::new(&store.http[2].to_string())?, Vec::new(), 0);
     let empty_mib = memory_mib(&store.process_folders()?, "VmRSS:")?;
     for wanted in [100_000, 1_000_000] {

@@ -31,7 +31,8 @@ const LARGE_OBJECTS: u64 = 2;
 /// Takes the place of the body's hash in a signature.
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
-const SYSTEMS: [&str; 6] = ["quartet", "quartet-tls", "minio", "garage", "seaweedfs", "minio-one-process"];
+const SYSTEMS: [&str; 7] =
+    ["quartet", "quartet-open", "quartet-tls", "minio", "garage", "seaweedfs", "minio-one-process"];
 
 struct Table {
     name: &'static str,
@@ -52,7 +53,7 @@ const TABLES: [Table; 5] = [
 impl Table {
     fn has(&self, system: &str) -> bool {
         match system {
-            "quartet" => true,
+            "quartet-open" => true,
             "minio-one-process" => !self.is_signed,
             _ => self.is_signed,
         }
@@ -100,7 +101,8 @@ async fn start(system: &str, paths: &Paths, progress: &Progress) -> Result<Store
         anyhow::Ok(tools::path(paths, name))
     };
     match system {
-        "quartet" => Store::quartet(&node(paths, progress).await?, &folder, 3).await,
+        "quartet" => Store::quartet(&node(paths, progress).await?, &folder).await,
+        "quartet-open" => Store::open_quartet(&node(paths, progress).await?, &folder, 3).await,
         "quartet-tls" => Store::quartet_with_tls(&node(paths, progress).await?, &folder).await,
         "minio" => Store::minio(&tool("minio").await?, &folder).await,
         "minio-one-process" => Store::minio_as_one_process(&tool("minio").await?, &folder).await,

@@ -41,15 +41,23 @@ pub struct Store {
 }
 
 impl Store {
-    pub(super) async fn quartet(program: &Path, data: &Path, copies: u32) -> Result<Self> {
-        Self::members(Self::new("Quartet", program, data)?, &format!("--copies {copies}")).await
+    /// With the defaults of a resource: a token, and TLS between members.
+    pub(super) async fn quartet(program: &Path, data: &Path) -> Result<Self> {
+        let store = Self::new("Quartet", program, data)?;
+        tls::certificates(&store.folder)?;
+        Self::members(store, &format!("--copies 3 {}", tls::DEFAULTS)).await
+    }
+
+    /// Without a token or TLS, as the servers of the other stores run among themselves here, except those of Garage.
+    pub(super) async fn open_quartet(program: &Path, data: &Path, copies: u32) -> Result<Self> {
+        Self::members(Self::new("Quartet-open", program, data)?, &format!("--copies {copies}")).await
     }
 
     /// TLS is required, of clients and members.
     pub(super) async fn quartet_with_tls(program: &Path, data: &Path) -> Result<Self> {
         let mut store = Self::new("Quartet-TLS", program, data)?;
         store.security = tls::certificates(&store.folder)?;
-        Self::members(store, "--copies 3 --tls . --tls-mode required").await
+        Self::members(store, &format!("--copies 3 {}", tls::REQUIRED)).await
     }
 
     async fn members(mut store: Self, options: &str) -> Result<Self> {

@@ -23,14 +23,14 @@ const MESSAGES: usize = 1_000_000;
 const MESSAGE_BYTES: usize = 1024;
 const BATCH: usize = 100;
 const CLIENTS: usize = 4;
-/// Each has its own lock, so that they reach all partitions.
+/// Each has its own lock.
 const LOCKERS: usize = 32;
 /// Paces the locks, so that they leave the cores to the backlog.
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_mins(5);
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
-    let (program, mut rows) = (System::Quartet.program(paths, progress).await?, Vec::new());
+    let (program, mut rows) = (System::QuartetOpen.program(paths, progress).await?, Vec::new());
     for queues in [1, 40] {
         let mut members = Members::start(3, &program, &crate::bench::data(paths)).await?;
         let row = measure(&mut members, queues).await?;

@@ -1,15 +1,12 @@
 //! The clients of the compared systems.
 
-use std::net::SocketAddr;
-
 use anyhow::{Result, bail, ensure};
-use quartet_security::Security;
 use serde_json::{Value, json};
 
 use super::super::http::Connection;
 use super::super::rates;
+use super::super::resp::Redis;
 use super::jetstream::JetStream;
-use super::members::System;
 
 pub(super) const BODY_BYTES: usize = 256;
 /// The queue that all clients share.
@@ -36,6 +33,16 @@ pub(super) enum Work {
     Redis(super::redis::Test, usize),
     /// Runs the script of a rate limiter.
     Script(super::script::Keys),
+    /// Increments a durable counter that all clients share. `redis-benchmark` cannot send a MULTI.
+    Count(Counting),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Counting {
+    Plain,
+    InMulti,
+    /// The MULTI also increments a counter of the client.
+    WithOwnKey,
 }
 
 pub(super) struct Client {
@@ -48,46 +55,35 @@ pub(super) struct Client {
     messages: String,
 }
 
-enum Protocol {
+pub(super) enum Protocol {
     Quartet(Connection),
     JetStream(JetStream),
+    Redis(Redis),
 }
 
 impl Client {
-    pub(super) async fn open(
-        system: System,
-        address: SocketAddr,
-        security: &Security,
-        work: Work,
-        number: usize,
-    ) -> Result<Self> {
-        let (name, body) = (format!("client{number:02}"), "x".repeat(BODY_BYTES));
+    pub(super) fn new(protocol: Protocol, work: Work, number: usize) -> Self {
+        let name = format!("client{number:02}");
+        let body = "x".repeat(BODY_BYTES);
         let is_shared = matches!(work, Work::HandOver | Work::Publish(_) | Work::Consume(_));
         let target = if is_shared { SHARED.to_owned() } else { name.clone() };
         let count = if let Work::Publish(count) = work { count } else { 1 };
-        let (protocol, messages) = match system {
-            System::Quartet | System::QuartetTls | System::OnePartition => {
-                let messages = match count {
-                    1 => json!({"queue": target, "body": body}),
-                    _ => json!({"queue": target, "messages": vec![json!({"body": body}); count]}),
-                };
-                (Protocol::Quartet(Connection::secured(address, security).await?), messages.to_string())
+
+        let messages = match (&protocol, count) {
+            (Protocol::Quartet(_), 1) => json!({"queue": target, "body": body}).to_string(),
+            (Protocol::Quartet(_), _) => {
+                json!({"queue": target, "messages": vec![json!({"body": body}); count]}).to_string()
             }
-            System::JetStream => {
-                let stream = JetStream::open(address).await?;
-                let messages = stream.publication(&body, count);
-                (Protocol::JetStream(stream), messages)
-            }
-            System::Etcd | System::Redis | System::SyncingRedis => {
-                bail!("{} is measured with its own client", system.name())
-            }
+            (Protocol::JetStream(stream), _) => stream.publication(&body, count),
+            (Protocol::Redis(_), _) => String::new(),
         };
-        Ok(Self { work, protocol, name, target, messages })
+        Self { work, protocol, name, target, messages }
     }
 
     /// The number of messages in its queue that are not acknowledged.
     pub(super) async fn backlog(&mut self) -> Result<u64> {
         match &mut self.protocol {
+            Protocol::Redis(_) => bail!("this client has no queue"),
             Protocol::JetStream(stream) => stream.messages().await,
             Protocol::Quartet(connection) => {
                 let (_, answer) = connection.get(&format!("/queue?queue={}", self.target)).await?;
@@ -104,6 +100,7 @@ impl Client {
     /// Deletes all messages in its queue.
     pub(super) async fn purge(&mut self) -> Result<()> {
         match &mut self.protocol {
+            Protocol::Redis(_) => bail!("this client has no queue"),
             Protocol::JetStream(stream) => stream.purge().await,
             Protocol::Quartet(connection) => {
                 let (status, _) = connection.delete(&format!("/queue?queue={}", self.target)).await?;
@@ -143,6 +140,17 @@ impl rates::Client for Client {
                 let (status, _) = connection.get(&format!("/cache/get?key={target}")).await?;
                 // The cache may drop any value.
                 ensure!([200, 404].contains(&status), "/cache/get returned {status}");
+            }
+            (Protocol::Redis(redis), Work::Count(counting)) => {
+                let shared = "INCR counter".to_owned();
+                let commands = match counting {
+                    Counting::Plain => vec![shared],
+                    Counting::InMulti => vec!["MULTI".into(), shared, "EXEC".into()],
+                    Counting::WithOwnKey => {
+                        vec!["MULTI".into(), shared, format!("INCR {name}"), "EXEC".into()]
+                    }
+                };
+                redis.pipeline(&commands).await?;
             }
             (_, work) => bail!("this client cannot do {work:?}"),
         }

@@ -1,6 +1,6 @@
-//! What commands of the cache cost: reads, commands on small and large collections, pipelines between zones, and many keys.
+//! What commands of the cache cost: reads, commands on small and large collections, pipelines between distant members, and many keys.
 //!
-//! Redis syncs every write in the tables that have durable keys. With one partition, the client's member is not the leader.
+//! Redis syncs every write in the tables that have durable keys. The client's member does not lead the first partition.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,19 +13,20 @@ use serde_json::{Value, json};
 use super::super::rates::{median, rounded};
 use super::super::resp::Redis;
 use super::super::{data, settings};
+use super::members::System::{EightPartitions, Quartet, SyncingRedis};
 use super::members::{Members, Program, System};
-use super::{many_keys, reads, set_pipelines};
+use super::{libraries, many_keys, reads, set_pipelines};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const SYSTEMS: [System; 4] = [System::Quartet, System::OnePartition, System::Redis, System::SyncingRedis];
-const TABLES: [(&str, &[System]); 5] = [
-    ("reads", &[System::Quartet, System::Redis]),
-    // With several partitions, its keys would have different homes.
-    ("collections", &[System::OnePartition, System::SyncingRedis]),
-    ("pipelines", &[System::Quartet, System::OnePartition, System::SyncingRedis]),
-    ("set-pipelines", &[System::Quartet, System::Redis]),
-    ("many-keys", &[System::Quartet, System::OnePartition, System::SyncingRedis]),
+const SYSTEMS: [System; 4] = [Quartet, EightPartitions, System::Redis, SyncingRedis];
+const TABLES: [(&str, &[System]); 6] = [
+    ("reads", &[Quartet, System::Redis]),
+    ("collections", &[Quartet, SyncingRedis]),
+    ("libraries", &[Quartet, EightPartitions, System::Redis]),
+    ("pipelines", &[Quartet, EightPartitions, SyncingRedis]),
+    ("set-pipelines", &[Quartet, EightPartitions, System::Redis]),
+    ("many-keys", &[Quartet, EightPartitions, SyncingRedis]),
 ];
 
 const SIZES: [usize; 2] = [100, 100_000];
@@ -35,7 +36,7 @@ const COMMAND_ROUNDS: usize = 300;
 
 const PIPELINE: usize = 1000;
 const PIPELINE_ROUNDS: usize = 3;
-/// For each direction. Timers add to it, so the result also has the time of a single command.
+/// For each direction. The relay adds to it, so the result also has the time of a single command.
 const DELAY: Duration = Duration::from_micros(500);
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
@@ -54,17 +55,19 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
             let mut row = match table {
                 "reads" => Box::pin(reads::measure(program, &folder, progress)).await?,
                 "collections" => collections(program, &folder).await?,
-                "set-pipelines" => {
-                    let program = Program { cache: set_pipelines::OPTIONS, ..program.clone() };
-                    let mut link = Link::default();
-                    let (_members, address) = start_distant(&program, &folder, &mut link).await?;
-                    set_pipelines::measure(program.system.name(), address, progress)?
-                }
                 "many-keys" => {
                     let tools = System::Redis.program(paths, progress).await?.path.with_file_name("");
                     many_keys::measure(program, &tools, &folder).await?
                 }
-                _ => pipelines(program, &folder).await?,
+                _ => {
+                    let mut link = Link::default();
+                    let (_members, address) = start_distant(program, &folder, &mut link).await?;
+                    match table {
+                        "libraries" => libraries::measure(address)?,
+                        "set-pipelines" => set_pipelines::measure(program.system.name(), address, progress)?,
+                        _ => pipelines(address).await?,
+                    }
+                }
             };
             row["system"] = json!(program.system.name());
             progress.note(&format!("{table}: {row}"));
@@ -77,7 +80,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
 
 async fn collections(program: &Program, folder: &Path) -> Result<Value> {
     let members = Members::start(program.system.members(), program, folder).await?;
-    let mut client = Redis::open(members.redis_address().await?).await?;
+    let mut client = Redis::log_in(members.redis_address().await?).await?;
     for size in SIZES {
         for first in (0..size).step_by(FILLED_AT_ONCE) {
             let numbers = first..first + FILLED_AT_ONCE;
@@ -128,20 +131,18 @@ async fn time_command(client: &mut Redis, name: &str, key: &str, element: usize)
 async fn start_distant(program: &Program, folder: &Path, link: &mut Link) -> Result<(Members, SocketAddr)> {
     let members = Members::start_behind(program.system.members(), program, folder, Some(&mut *link)).await?;
     let mut address = members.redis_address().await?;
-    if matches!(program.system, System::Redis | System::SyncingRedis) {
+    if !program.system.is_quartet() {
         address = link.to(address).await;
     }
-    link.set_delay(DELAY);
+    link.set_exact_delay(DELAY);
 
     // It waits until a new cluster has turned on all its features.
-    Redis::open(address).await?.command(&["INCR", "started"]).await?;
+    Redis::log_in(address).await?.command(&["INCR", "started"]).await?;
     Ok((members, address))
 }
 
-async fn pipelines(program: &Program, folder: &Path) -> Result<Value> {
-    let mut link = Link::default();
-    let (_members, address) = start_distant(program, folder, &mut link).await?;
-    let mut client = Redis::open(address).await?;
+async fn pipelines(address: SocketAddr) -> Result<Value> {
+    let mut client = Redis::log_in(address).await?;
 
     let mut row = json!({});
     for (name, length, command) in [

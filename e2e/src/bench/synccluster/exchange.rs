@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::super::resp::encode;
+use super::super::tls::TOKEN;
 
 pub(super) const OK: &str = "+OK\r\n";
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -43,6 +44,20 @@ impl Exchange {
         Self::of(&["GET", key], &format!("${}\r\n{value}\r\n", value.len()))
     }
 
+    /// The commands as one MULTI.
+    pub(super) fn multi(commands: impl IntoIterator<Item = Self>) -> Self {
+        let commands: Vec<_> = commands.into_iter().collect();
+        let count = commands.len();
+        let Self { request, replies } = Self::pipeline(commands);
+
+        let queued = Self { request, replies: "+QUEUED\r\n".repeat(count) };
+        Self::pipeline([
+            Self::of(&["MULTI"], OK),
+            queued,
+            Self::of(&["EXEC"], &format!("*{count}\r\n{replies}")),
+        ])
+    }
+
     pub(super) fn pipeline(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut whole = Self::default();
         for part in parts {
@@ -54,7 +69,14 @@ impl Exchange {
 }
 
 impl BlockingClient {
-    pub(super) fn open(address: SocketAddr) -> Result<Self> {
+    /// Connects with the token of the benchmarks.
+    pub(super) fn log_in(address: SocketAddr) -> Result<Self> {
+        let mut client = Self::open(address)?;
+        client.run(&Exchange::of(&["AUTH", TOKEN], OK))?;
+        Ok(client)
+    }
+
+    fn open(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(DEADLINE))?;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::super::rates::seconds;
 use super::members::{Members, Program, System};
+use crate::endpoint::Endpoint;
 use crate::faults::process;
 use crate::load::Prober;
 use crate::progress::Progress;
@@ -24,7 +25,7 @@ const ROUNDS: usize = 5;
 const KILLS: usize = 20;
 const PACE: Duration = Duration::from_millis(10);
 const SOON: Duration = Duration::from_secs(30);
-const PARTITIONS: u16 = 8;
+const PARTITIONS: u16 = 1;
 
 /// Measures five times how long a new cluster needs to become Ready, then kills leaders of the last one.
 pub(super) async fn on_kind(stage: &Stage, progress: &Progress) -> Result<Value> {
@@ -101,7 +102,8 @@ async fn kill_process(members: &mut Members) -> Result<Duration> {
 fn prober(is_etcd: bool, others: &[SocketAddr]) -> Result<Prober> {
     let urls: Vec<_> = others.iter().map(|address| format!("http://{address}")).collect();
     if !is_etcd {
-        return Prober::start(&urls, PARTITIONS, PACE);
+        let members: Vec<_> = urls.into_iter().map(Endpoint::without_token).collect();
+        return Prober::start(&members, PARTITIONS, PACE);
     }
     let http = quartet_client::http().timeout(Duration::from_secs(10)).build()?;
     Ok(Prober::with(1, PACE, move |_, turn| {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
-use quartet_client::SyncClient;
 use serde_json::{Value, json};
 
 use super::super::rates::rounded;
@@ -37,7 +36,7 @@ pub(super) async fn measure(program: &Program, tools: &Path, folder: &Path) -> R
     let (repeated, is_loaded) = (Cell::new(0), Cell::new(false));
     let writer = || Writer { address, connection: None, repeated: &repeated };
     // It waits until a new cluster has turned on all its features.
-    Redis::open(address).await?.command(&["INCR", "started"]).await?;
+    Redis::log_in(address).await?.command(&["INCR", "started"]).await?;
 
     let (terms_before, cpu, began) = (terms(&members).await?, members.cpu_seconds()?, Instant::now());
     let loading = async {
@@ -75,7 +74,7 @@ impl Writer<'_> {
             attempts += 1;
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
-                None => Redis::open(self.address).await?,
+                None => Redis::log_in(self.address).await?,
             };
             connection.command(words).await?;
             self.connection = Some(connection);
@@ -115,8 +114,7 @@ async fn terms(members: &Members) -> Result<u64> {
     if members.system() == System::SyncingRedis {
         return Ok(0);
     }
-    let status = SyncClient::new(&members.addresses()[0].to_string())?.status().await?;
-    Ok(status.partitions.iter().map(|partition| partition.term).sum())
+    Ok(members.status().await?.partitions.iter().map(|partition| partition.term).sum())
 }
 
 /// Returns its duration, and the servers' CPU time in seconds.

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use quartet_client::SyncClient;
+use anyhow::{Context, Result, bail, ensure};
 use quartet_client::security::CA;
+use quartet_client::status::Status;
 use quartet_security::Security;
 use quartet_test_support::{Cluster, Founder, Link, Place, Process, free_port, loopback};
 use tokio::net::TcpStream;
@@ -16,8 +16,9 @@ use tokio::time::timeout;
 
 use super::super::http::Connection;
 use super::super::rates::Client as _;
+use super::super::resp::Redis;
 use super::super::{processor, settings, tls};
-use super::clients::{Client, Work};
+use super::clients::{Client, Protocol, Work};
 use super::jetstream::JetStream;
 use crate::machine::rust;
 use crate::machine::tools::{self, Need};
@@ -31,15 +32,18 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum System {
+    /// The defaults of a resource: one partition, a token, and TLS between members.
     Quartet,
-    /// TLS is required, of clients and members.
+    /// Without a token or TLS, as etcd and JetStream run here.
+    QuartetOpen,
+    /// TLS is also required of clients.
     QuartetTls,
-    /// Quartet with `partitions: 1`.
-    OnePartition,
+    EightPartitions,
     Etcd,
     JetStream,
+    /// It needs a password, and has no persistence.
     Redis,
-    /// It syncs every write.
+    /// It needs a password, and syncs every write.
     SyncingRedis,
 }
 
@@ -72,11 +76,20 @@ impl System {
         if matches!(self, Self::Redis | Self::SyncingRedis) { 1 } else { 3 }
     }
 
+    pub(super) fn is_quartet(self) -> bool {
+        matches!(self, Self::Quartet | Self::QuartetOpen | Self::QuartetTls | Self::EightPartitions)
+    }
+
+    fn needs_token(self) -> bool {
+        !matches!(self, Self::QuartetOpen | Self::Etcd | Self::JetStream)
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Quartet => "quartet",
             Self::QuartetTls => "quartet-tls",
-            Self::OnePartition => "one-partition",
+            Self::QuartetOpen => "quartet-open",
+            Self::EightPartitions => "eight-partitions",
             Self::Etcd => "etcd",
             Self::JetStream => "jetstream",
             Self::Redis => "redis",
@@ -87,13 +100,9 @@ impl System {
     /// Builds or installs its program.
     pub(super) async fn program(self, paths: &Paths, progress: &Progress) -> Result<Program> {
         let tool = match self {
-            Self::Quartet | Self::QuartetTls | Self::OnePartition => {
+            Self::Quartet | Self::QuartetOpen | Self::QuartetTls | Self::EightPartitions => {
                 let path = settings::node(progress, rust::node(paths, rust::RELEASE)).await?;
-                let cache: &[_] = match self {
-                    Self::OnePartition => &["--cache-max-bytes 192Mi", "--durable-keys durable:*"],
-                    _ => &[],
-                };
-                return Ok(Program { system: self, path, cache });
+                return Ok(Program { system: self, path, cache: &[] });
             }
             Self::Etcd => "etcd",
             Self::JetStream => "nats-server",
@@ -118,13 +127,16 @@ impl Members {
         link: Option<&mut Link>,
     ) -> Result<Self> {
         let place = Place::empty(&program.path, folder)?;
-        let is_secured = program.system == System::QuartetTls;
-        let security = if is_secured { tls::certificates(folder)? } else { Security::default() };
+        let with_tls = tls::certificates(folder)?;
+        let security = if program.system == System::QuartetTls { with_tls } else { Security::default() };
 
         let (ports, processes) = match program.system {
-            System::Quartet => program.quartet(count, &place, "", link).await,
-            System::QuartetTls => program.quartet(count, &place, "--tls . --tls-mode required", link).await,
-            System::OnePartition => program.quartet(count, &place, "--partitions 1", link).await,
+            System::Quartet => program.quartet(count, &place, &[tls::DEFAULTS], link).await,
+            System::QuartetOpen => program.quartet(count, &place, &[], link).await,
+            System::QuartetTls => program.quartet(count, &place, &[tls::REQUIRED], link).await,
+            System::EightPartitions => {
+                program.quartet(count, &place, &[tls::DEFAULTS, "--partitions 8"], link).await
+            }
             _ => program.peer(count, folder)?,
         };
         let mut members = Self { system: program.system, folder: place.folder, security, ports, processes };
@@ -146,17 +158,32 @@ impl Members {
 
     /// A client of the member whose turn it is.
     pub(super) async fn client(&self, turn: usize, work: Work, number: usize) -> Result<Client> {
-        let address = self.ports[turn % self.ports.len()].client;
-        Client::open(self.system(), address, &self.security, work, number).await
+        let index = turn % self.ports.len();
+        let protocol = match (self.system(), work) {
+            (_, Work::Count(_)) => Protocol::Redis(Redis::log_in(self.ports[index].redis).await?),
+            (System::JetStream, _) => Protocol::JetStream(JetStream::open(self.ports[index].client).await?),
+            (system, _) if system.is_quartet() => Protocol::Quartet(self.connect(index).await?),
+            (system, _) => bail!("{} is measured with its own client", system.name()),
+        };
+        Ok(Client::new(protocol, work, number))
     }
 
-    /// The first member. With one partition it is a follower, as for most clients of a Service.
+    /// The status of Quartet, as its first member has it.
+    pub(super) async fn status(&self) -> Result<Status> {
+        Ok(serde_json::from_slice(&self.connect(0).await?.get("/status").await?.1)?)
+    }
+
+    async fn connect(&self, index: usize) -> Result<Connection> {
+        let connection = Connection::secured(self.ports[index].client, &self.security).await?;
+        Ok(if self.system.needs_token() { connection.with_token(tls::TOKEN) } else { connection })
+    }
+
+    /// For Quartet, a member that does not lead the first partition, as for most clients of a Service.
     pub(super) async fn redis_address(&self) -> Result<SocketAddr> {
-        if self.system() != System::OnePartition {
+        if !self.system.is_quartet() {
             return Ok(self.ports[0].redis);
         }
-        let status = SyncClient::new(&format!("http://{}", self.ports[0].client))?.status().await?;
-        let leader = status.partitions[0].leader.context("the partition has no leader")?;
+        let leader = self.status().await?.partitions[0].leader.context("the partition has no leader")?;
         Ok(self.ports[(usize::from(leader) + 1) % self.ports.len()].redis)
     }
 
@@ -164,6 +191,9 @@ impl Members {
     pub(super) async fn redis_options(&self) -> Result<Vec<OsString>> {
         let port = self.redis_address().await?.port().to_string();
         let mut options = Vec::from(["-h", "127.0.0.1", "-p", &port].map(OsString::from));
+        if self.system.needs_token() {
+            options.extend(["-a".into(), tls::TOKEN.into()]);
+        }
         if self.system() == System::QuartetTls {
             options.extend(["--tls".into(), "--cacert".into(), self.folder.join(CA).into()]);
         }
@@ -198,12 +228,12 @@ impl Members {
         let serves = async || {
             let Ports { client, redis } = self.ports[index];
             match self.system() {
-                System::Quartet | System::QuartetTls | System::OnePartition => {
+                System::Quartet | System::QuartetOpen | System::QuartetTls | System::EightPartitions => {
                     // Until then, leaders move.
-                    self.check_ready(client).await?;
+                    self.check_ready(index).await?;
                     self.client(index, Work::Lock, 0).await?.operate().await
                 }
-                System::Etcd => self.check_ready(client).await,
+                System::Etcd => self.check_ready(index).await,
                 System::Redis | System::SyncingRedis => Ok(TcpStream::connect(redis).await.map(drop)?),
                 System::JetStream => {
                     let mut stream = JetStream::open(client).await?;
@@ -216,8 +246,8 @@ impl Members {
         until(&what, START_DEADLINE, async || timeout(ANSWER_DEADLINE, serves()).await?).await
     }
 
-    async fn check_ready(&self, member: SocketAddr) -> Result<()> {
-        let (status, _) = Connection::secured(member, &self.security).await?.get("/readyz").await?;
+    async fn check_ready(&self, index: usize) -> Result<()> {
+        let (status, _) = self.connect(index).await?.get("/readyz").await?;
         ensure!(status == 200, "it is not ready");
         Ok(())
     }
@@ -229,10 +259,10 @@ impl Program {
         &self,
         count: usize,
         place: &Place,
-        options: &str,
+        options: &[&str],
         link: Option<&mut Link>,
     ) -> (Vec<Ports>, Vec<Process>) {
-        let role = [&["sync --queue-max-bytes 2Gi", options], self.cache].concat().join(" ");
+        let role = [&["sync --queue-max-bytes 2Gi"], options, self.cache].concat().join(" ");
         let role: Vec<_> = role.split_whitespace().collect();
         let mut cluster = Cluster::stopped_at(place, &role, count, Founder::Peers);
 
@@ -299,10 +329,11 @@ impl Program {
             }
             // The last argument is empty: no snapshots.
             System::SyncingRedis => format!(
-                "--bind 127.0.0.1 --port {} --appendonly yes --appendfsync always --save ",
-                redis.port()
+                "--bind 127.0.0.1 --port {} --requirepass {} --appendonly yes --appendfsync always --save ",
+                redis.port(),
+                tls::TOKEN
             ),
-            _ => format!("--bind 127.0.0.1 --port {} --save ", redis.port()),
+            _ => format!("--bind 127.0.0.1 --port {} --requirepass {} --save ", redis.port(), tls::TOKEN),
         })
     }
 }

@@ -7,6 +7,7 @@ mod etcd;
 mod exchange;
 mod failover;
 mod jetstream;
+mod libraries;
 mod many_keys;
 mod members;
 pub(super) mod peers;
@@ -74,7 +75,7 @@ pub(super) async fn load(paths: &Paths, progress: &Progress) -> Result<Value> {
 /// Failover, compared with etcd.
 pub(super) async fn failover(paths: &Paths, progress: &Progress) -> Result<Value> {
     let programs =
-        [System::Quartet.program(paths, progress).await?, System::Etcd.program(paths, progress).await?];
+        [System::QuartetOpen.program(paths, progress).await?, System::Etcd.program(paths, progress).await?];
     Ok(json!({
         "method": "three members each on this machine; kill -9 of the leader, longest time without a response of a \
             partition that it led, probed every 10 ms",

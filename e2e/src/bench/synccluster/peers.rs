@@ -9,17 +9,20 @@ use serde_json::{Value, json};
 
 use super::super::rates::{self, Length, Plan};
 use super::super::{data, settings};
-use super::clients::{BODY_BYTES, Work};
+use super::clients::{BODY_BYTES, Counting, Work};
 use super::etcd;
-use super::members::System::{Etcd, JetStream, OnePartition, Quartet, QuartetTls, Redis, SyncingRedis};
+use super::members::System::{
+    EightPartitions, Etcd, JetStream, Quartet, QuartetOpen, QuartetTls, Redis, SyncingRedis,
+};
 use super::members::{Members, Program, System};
-use super::redis::Test;
+use super::redis::{self, Test};
 use super::script::{self, Keys};
 use super::side::Side;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
-const SYSTEMS: [System; 7] = [Quartet, QuartetTls, OnePartition, Etcd, JetStream, Redis, SyncingRedis];
+const SYSTEMS: [System; 8] =
+    [Quartet, QuartetOpen, QuartetTls, EightPartitions, Etcd, JetStream, Redis, SyncingRedis];
 const ROUNDS: usize = 3;
 const TIMED: Length = Length::Time(Duration::from_secs(2));
 /// In batches, and a multiple of each number of clients.
@@ -44,18 +47,21 @@ const fn table(
     Table { name, unit, work, length, systems }
 }
 
-const TABLES: [Table; 13] = [
-    table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
-    table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
-    table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
-    table("publish-100", "message", Work::Publish(100), TIMED, &[Quartet, JetStream]),
-    table("consume-100", "message", Work::Consume(100), BACKLOG, &[Quartet, JetStream]),
-    table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetTls, Redis]),
+/// etcd and JetStream run without logins and TLS, so they are compared with `QuartetOpen`.
+const TABLES: [Table; 15] = [
+    table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetOpen, QuartetTls, Etcd]),
+    table("handover", "handover", Work::HandOver, TIMED, &[QuartetOpen, Etcd]),
+    table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetOpen, QuartetTls, JetStream]),
+    table("publish-100", "message", Work::Publish(100), TIMED, &[QuartetOpen, JetStream]),
+    table("consume-100", "message", Work::Consume(100), BACKLOG, &[QuartetOpen, JetStream]),
+    table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetOpen, QuartetTls, Redis]),
     table("get-new", "hit", Work::Redis(Test::GetNew, 1), TIMED, &[Quartet, Redis]),
     table("get-16", "hit", Work::Redis(Test::Get, 16), TIMED, &[Quartet, QuartetTls, Redis]),
-    table("set", "write", Work::Redis(Test::Set, 1), TIMED, &[Quartet, Redis]),
-    table("set-16", "write", Work::Redis(Test::Set, 16), TIMED, &[Quartet, OnePartition, Redis]),
-    table("incr-durable", "write", Work::Redis(Test::Incr, 1), TIMED, &[Quartet, Redis]),
+    table("set", "write", Work::Redis(Test::SetWithTtl, 1), TIMED, &[Quartet, QuartetOpen, Redis]),
+    table("set-16", "write", Work::Redis(Test::SetWithTtl, 16), TIMED, &[Quartet, EightPartitions, Redis]),
+    table("set-durable", "write", Work::Redis(Test::SetDurable, 1), TIMED, &[Quartet, SyncingRedis]),
+    table("incr-durable", "write", Work::Redis(Test::Incr, 1), TIMED, &[Quartet, SyncingRedis]),
+    table("incr-multi", "increment", Work::Count(Counting::Plain), TIMED, &[Quartet]),
     table("script", "call", Work::Script(Keys::ManyEvictable), TIMED, &[Quartet, Redis]),
     table("script-durable", "call", Work::Script(Keys::OneDurable), TIMED, &[Quartet, SyncingRedis]),
 ];
@@ -83,7 +89,8 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
         tables.insert(table.name.to_owned(), progress.step(table.name, Box::pin(rows)).await?);
     }
     Ok(json!({
-        "method": "three members each, and one Redis, without persistence or syncing every write; \
+        "method": "three members each, and one Redis with a password, which syncs every write of keys without a TTL; \
+            Quartet has a token and TLS between members, except as quartet-open; \
             members and clients on this machine; \
             closed-loop clients with a connection each; medians of alternating rounds; etcd with its gRPC client; \
             one queue, or one work-queue stream with three replicas, sync_interval always, a pull consumer and \
@@ -104,7 +111,7 @@ impl Table {
         progress: &Progress,
     ) -> Result<Value> {
         let start = async |program: &Program| {
-            let cache = if let Work::Script(_) = self.work { script::CACHE } else { program.cache };
+            let cache = if let Work::Script(_) = self.work { script::CACHE } else { redis::CACHE };
             let program = Program { cache, ..program.clone() };
             Members::start(program.system.members(), &program, &folder.join(program.system.name())).await
         };
@@ -116,10 +123,20 @@ impl Table {
             if (members.system(), self.work) == (Etcd, Work::Lock) {
                 sides.push(Side::new("etcd put if absent", members, Work::PutIfAbsent, tool));
             }
+            if let Work::Count(_) = self.work {
+                sides.push(Side::new("in MULTI", members, Work::Count(Counting::InMulti), tool));
+                sides.push(Side::new(
+                    "in MULTI with a second key",
+                    members,
+                    Work::Count(Counting::WithOwnKey),
+                    tool,
+                ));
+            }
         }
         let clients: &[_] = match self.work {
             Work::HandOver => &[2, 64],
             Work::Redis(..) | Work::Script(_) => &[1, 50],
+            Work::Count(_) => &[50],
             _ => &[1, 64],
         };
         let plan = Plan { operation: self.unit, clients, rounds: ROUNDS, length: self.length };

@@ -29,7 +29,9 @@ const STRIDE: usize = 7919;
 /// How often the case of hits reads each key.
 const HIT_PASSES: usize = 5;
 
-/// More than fit: each of the three members keeps 32 MiB of values.
+/// The hot keys have no TTL, so that Redis evicts only the cold ones.
+const CACHE: &[&str] = &["--evictable-keys hot:*"];
+/// More than fit the 64 MiB of the leader.
 const COLD_KEYS: usize = 30_000;
 const COLD_BYTES: usize = 4096;
 const KEYS_AT_ONCE: usize = 200;
@@ -116,9 +118,10 @@ impl Case {
 
 impl FullCache {
     async fn start(program: &Program, folder: &Path) -> Result<Self> {
-        let members = Members::start(program.system.members(), program, folder).await?;
+        let program = Program { cache: CACHE, ..program.clone() };
+        let members = Members::start(program.system.members(), &program, folder).await?;
         let address = members.redis_address().await?;
-        let mut control = Redis::open(address).await?;
+        let mut control = Redis::log_in(address).await?;
         // It waits until a new cluster has turned on all its features.
         control.command(&["INCR", "started"]).await?;
 
@@ -127,8 +130,8 @@ impl FullCache {
         let gets = |keys: &[String]| Exchange::pipeline(keys.iter().map(|key| Exchange::get(key, &value)));
         let pass = keys.chunks(PIPELINE).map(gets).collect();
 
-        let readers = (0..CLIENTS).map(|_| BlockingClient::open(address)).collect::<Result<_>>()?;
-        Ok(Self { members, readers, writer: BlockingClient::open(address)?, control, pass, cold_keys: 0 })
+        let readers = (0..CLIENTS).map(|_| BlockingClient::log_in(address)).collect::<Result<_>>()?;
+        Ok(Self { members, readers, writer: BlockingClient::log_in(address)?, control, pass, cold_keys: 0 })
     }
 
     fn is_redis(&self) -> bool {
@@ -191,19 +194,14 @@ impl FullCache {
 
         let seconds = began.elapsed().as_secs_f64();
         let cpu_seconds = self.members.cpu_seconds()? - cpu_before;
-        let after = self.evictions().await?;
+        let evictions = self.evictions().await? - before;
 
-        let evictions: Vec<_> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
         // The buffers of Redis count towards its limit, so its evictions do not follow the writes exactly.
-        let is_as_planned = self.is_redis() || evictions.iter().all(|count| (*count > 0.0) == case.evicts());
-        ensure!(is_as_planned, "the members evicted {evictions:?} keys, which does not fit this case");
+        let is_as_planned = self.is_redis() || (evictions > 0.0) == case.evicts();
+        ensure!(is_as_planned, "the members evicted {evictions} keys, which does not fit this case");
 
         let reads = f64::from(u32::try_from(passes * HOT_KEYS)?);
-        Ok(Round {
-            cpu_us: cpu_seconds * 1e6 / reads,
-            per_second: reads / seconds,
-            evictions: evictions.iter().sum(),
-        })
+        Ok(Round { cpu_us: cpu_seconds * 1e6 / reads, per_second: reads / seconds, evictions })
     }
 
     async fn run_steps(&mut self, steps: Range<usize>, case: Case) -> Result<()> {
@@ -252,19 +250,18 @@ impl FullCache {
             .await
     }
 
-    /// One count for each member.
-    async fn evictions(&mut self) -> Result<Vec<f64>> {
+    async fn evictions(&mut self) -> Result<f64> {
         if self.is_redis() {
             let stats = self.control.text(&["INFO", "stats"]).await?;
-            return Ok(vec![figure(&stats, "evicted_keys:")?]);
+            return figure(&stats, "evicted_keys:");
         }
 
-        let mut counts = Vec::new();
+        let mut count = 0.0;
         for address in self.members.addresses() {
             let metrics = String::from_utf8(Connection::open(address).await?.get("/metrics").await?.1)?;
-            counts.push(figure(&metrics, "cache_evictions_total ")?);
+            count += figure(&metrics, "cache_evictions_total ")?;
         }
-        Ok(counts)
+        Ok(count)
     }
 }
 

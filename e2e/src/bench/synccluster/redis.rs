@@ -14,15 +14,19 @@ use crate::command::Command;
 pub(super) const DEADLINE: Duration = Duration::from_mins(10);
 const KEYS: u32 = 100_000;
 pub(super) const KEYS_PER_COMMAND: usize = 2000;
-/// The key of the counter, as `redis-benchmark` names it.
-const COUNTER: &str = "counter:__rand_int__";
+/// They fit the default room for durable keys.
+const DURABLE_KEYS: u32 = 10_000;
+/// The keys that are read are loaded with MSET, which sets no TTL.
+pub(super) const CACHE: &[&str] = &["--evictable-keys key:*"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Test {
     Get,
     /// Reads keys that were just written, so the member has no copies of them yet.
     GetNew,
-    Set,
+    SetWithTtl,
+    /// Sets keys without a TTL.
+    SetDurable,
     /// Increments one durable key.
     Incr,
 }
@@ -37,34 +41,35 @@ pub(super) async fn measure(
     duration: Duration,
 ) -> Result<Run> {
     let options = members.redis_options().await?;
-    let tool = |name: &str| Command::new(tools.join(name)).args(&options);
+    let cli = || Command::new(tools.join("redis-cli")).args(&options);
     // As `redis-benchmark` names them.
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key:{number:012}")).collect();
     let value = "x".repeat(BODY_BYTES);
-    let has_all_keys =
-        async || anyhow::Ok(tool("redis-cli").arg("DBSIZE").text().await?.trim() == KEYS.to_string());
-    if test == Test::Incr {
-        tool("redis-cli").args(["SET", COUNTER, "0", "NX"]).text().await?;
-    } else if test == Test::GetNew || !has_all_keys().await? {
+    let reads = matches!(test, Test::Get | Test::GetNew);
+    let has_all_keys = async || anyhow::Ok(cli().arg("DBSIZE").text().await?.trim() == KEYS.to_string());
+
+    if test == Test::GetNew || (reads && !has_all_keys().await?) {
         for some in keys.chunks(KEYS_PER_COMMAND) {
-            tool("redis-cli").arg("MSET").args(some.iter().flat_map(|key| [key, &value])).text().await?;
+            cli().arg("MSET").args(some.iter().flat_map(|key| [key, &value])).text().await?;
         }
     }
-    // A round is too short to read each key once.
-    for some in keys.chunks(KEYS_PER_COMMAND).filter(|_| test == Test::Get) {
-        tool("redis-cli").arg("EXISTS").args(some).text().await?;
+    // A round is too short to read each key once. These random reads reach more than 99 % of them.
+    if test == Test::Get {
+        benchmark(tools, members, 10, f64::from(5 * KEYS), &format!("-P 100 -t get -r {KEYS}")).await?;
     }
+
     let chosen = match test {
-        Test::Get | Test::GetNew => format!("get -r {KEYS}"),
-        Test::Set => format!("set -r {KEYS} -d {BODY_BYTES}"),
-        Test::Incr => "incr".into(),
+        Test::Get | Test::GetNew => format!("-t get -r {KEYS}"),
+        Test::SetWithTtl => format!("-r {KEYS} SET page:__rand_int__ {value} EX 3600"),
+        Test::SetDurable => format!("-r {DURABLE_KEYS} SET user:__rand_int__ {value}"),
+        Test::Incr => "-t incr".into(),
     };
-    let (work, batch) = (format!("-P {pipeline} -t {chosen}"), f64::from(u32::try_from(clients * pipeline)?));
+    let (work, batch) = (format!("-P {pipeline} {chosen}"), f64::from(u32::try_from(clients * pipeline)?));
     let first = benchmark(tools, members, clients, batch * 30.0 + 1000.0, &work).await?;
     let requests = batches_in(duration, &first) * batch;
     let run = benchmark(tools, members, clients, requests, &work).await?;
     // The tool does not tell hits from misses.
-    ensure!(test == Test::Incr || has_all_keys().await?, "not all of the {KEYS} keys exist");
+    ensure!(!reads || has_all_keys().await?, "not all of the {KEYS} keys exist");
     Ok(run)
 }
 

@@ -1,4 +1,4 @@
-//! Pipelines of SETs of evictable keys, with 16 partitions in distant zones: their time, and how long other clients wait.
+//! Pipelines of SETs with a TTL, between distant members: their time, and how long other clients wait.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,6 @@ use super::super::settings;
 use super::clients::BODY_BYTES;
 use super::exchange::{BlockingClient, Exchange, OK};
 use crate::progress::Progress;
-
-pub(super) const OPTIONS: &[&str] = &["--partitions 16"];
 
 const ROUNDS: usize = 3;
 /// For each round, a client sends at least one pipeline, and goes on for at least this time.
@@ -77,7 +75,7 @@ fn measure_case(
     rounds: usize,
 ) -> Result<Value> {
     let value = "x".repeat(BODY_BYTES);
-    BlockingClient::open(address)?.run(&Exchange::mset(keys, &value))?;
+    BlockingClient::log_in(address)?.run(&Exchange::pipeline(sets(keys, &value)))?;
 
     let pipelines = pipelines(keys, &value, form);
     let same_keys: Vec<_> = keys.iter().map(|key| Exchange::get(key, &value)).collect();
@@ -107,17 +105,16 @@ fn measure_case(
 
 /// Short pipelines take turns through all keys, because their time depends on where their keys' homes are.
 fn pipelines(keys: &[String], value: &str, form: Form) -> Vec<Exchange> {
-    let sets = |keys: &[String], reply: &str| {
-        Exchange::pipeline(keys.iter().map(|key| Exchange::of(&["SET", key, value], reply)))
-    };
-
     match form {
-        Form::Plain(length) => keys.chunks_exact(length).map(|some| sets(some, OK)).collect(),
-        Form::Multi => {
-            let exec = Exchange::of(&["EXEC"], &format!("*{}\r\n{}", keys.len(), OK.repeat(keys.len())));
-            vec![Exchange::pipeline([Exchange::of(&["MULTI"], OK), sets(keys, "+QUEUED\r\n"), exec])]
+        Form::Plain(length) => {
+            keys.chunks_exact(length).map(|some| Exchange::pipeline(sets(some, value))).collect()
         }
+        Form::Multi => vec![Exchange::multi(sets(keys, value))],
     }
+}
+
+fn sets(keys: &[String], value: &str) -> impl Iterator<Item = Exchange> {
+    keys.iter().map(move |key| Exchange::of(&["SET", key, value, "EX", "3600"], OK))
 }
 
 /// A member has no line of a missing key, so each of these reads goes to the key's home.
@@ -127,7 +124,7 @@ fn gets_of_missing_keys() -> Vec<Exchange> {
 
 /// Returns the time of each exchange, in milliseconds.
 fn repeat(address: SocketAddr, exchanges: &[Exchange], rounds: usize) -> Result<Vec<f64>> {
-    let mut client = BlockingClient::open(address)?;
+    let mut client = BlockingClient::log_in(address)?;
     let until = Instant::now() + ROUND * u32::try_from(rounds)?;
 
     let mut times = Vec::new();
@@ -139,7 +136,7 @@ fn repeat(address: SocketAddr, exchanges: &[Exchange], rounds: usize) -> Result<
 
 /// Returns the time of each read, in milliseconds.
 fn read_until(address: SocketAddr, gets: &[Exchange], is_done: &AtomicBool) -> Result<Vec<f64>> {
-    let mut client = BlockingClient::open(address)?;
+    let mut client = BlockingClient::log_in(address)?;
 
     let mut times = Vec::new();
     while !is_done.load(Ordering::Relaxed) {

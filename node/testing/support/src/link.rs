@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -53,6 +53,7 @@ pub struct Link {
 struct State {
     speed: watch::Sender<Speed>,
     delay: Mutex<Duration>,
+    is_delay_exact: AtomicBool,
     /// Bytes of the full blocks that have passed at a limited speed.
     slow_bytes: AtomicU64,
     /// Until when each [`Direction`] is in use, at a shared speed.
@@ -97,6 +98,12 @@ impl Link {
         *self.state.delay.lock().unwrap() = delay;
     }
 
+    /// The same for a delay that is too short for timers. A thread waits for each block, which costs more CPU time.
+    pub fn set_exact_delay(&self, delay: Duration) {
+        self.state.is_delay_exact.store(true, Ordering::Relaxed);
+        self.set_delay(delay);
+    }
+
     /// Returns the result of `work`, and what has passed on all connections meanwhile.
     pub async fn record<T>(&self, work: impl Future<Output = T>) -> (T, Traffic) {
         *self.state.recording.lock().unwrap() = Some(Traffic::default());
@@ -127,6 +134,17 @@ fn runtime() -> &'static Runtime {
 impl State {
     fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    async fn wait_until(&self, due: Instant) {
+        if due <= Instant::now() {
+            return;
+        }
+        if !self.is_delay_exact.load(Ordering::Relaxed) {
+            return tokio::time::sleep_until(due).await;
+        }
+        let sleep = move || std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        let _ = tokio::task::spawn_blocking(sleep).await;
     }
 
     /// Takes the next turn at a shared speed, and returns the time until its end.
@@ -253,9 +271,7 @@ impl Connection {
         direction: Direction,
     ) -> io::Result<()> {
         while let Some(Block { bytes, due, request }) = blocks.recv().await {
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
+            self.state.wait_until(due).await;
 
             let bytes = bytes?;
             if bytes.is_empty() {
