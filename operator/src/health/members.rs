@@ -52,7 +52,7 @@ async fn ask_member(ctx: &Context, pod: &mut PodHealth<'_>, findings: Findings<'
         let limit = if pod.answer.is_some() { TIMEOUT } else { TIMEOUT_SILENT };
         let may_answer = pod.answer.is_some() || (pod.has_started() && !pod.is_on_lost_host());
         let report = if may_answer { read_findings(&member, limit, repaired).await } else { None };
-        pod.findings = ctx.connections.last_findings().update(pod, report);
+        ctx.connections.last_findings().update(pod, report);
     }
 }
 

@@ -28,6 +28,8 @@ pub struct PodHealth<'a> {
     pub(crate) journal: JournalReport,
     /// None if they are not known.
     pub(crate) findings: Option<FindingsReport>,
+    /// The findings are from an earlier answer, so they do not show what has happened since.
+    pub(super) are_findings_remembered: bool,
     pub(crate) redundancy: Redundancy,
     /// Since when the operator has been replacing the member's lost data.
     pub(crate) replaced_since: Option<Timestamp>,
@@ -76,6 +78,7 @@ impl<'a> PodHealth<'a> {
                 has_journal: answer.is_some(),
                 journal: JournalReport::default(),
                 findings: None,
+                are_findings_remembered: false,
                 redundancy: redundancy(ordinal),
                 replaced_since: None,
             }
@@ -94,6 +97,7 @@ impl<'a> PodHealth<'a> {
             has_journal: false,
             journal: JournalReport::default(),
             findings: None,
+            are_findings_remembered: false,
             redundancy: Redundancy::None,
             replaced_since: None,
         }

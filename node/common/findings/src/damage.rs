@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Finding, FindingKind, Findings, locked};
 
+/// The place of damage that the server has not located. It is shown only while no other place is known.
+pub const UNKNOWN_PLACE: &str = "a table";
+
 const FILE: &str = "damage.json";
 const PLACES_MAX: usize = 5;
 
@@ -25,7 +28,7 @@ impl Findings {
         });
 
         *locked(&self.0.damage.record) = Some(record);
-        *locked(&self.0.damage.path) = Some(path);
+        *locked(&self.0.damage.file) = Some(RecordFile { path, is_outdated: false });
     }
 
     /// Records damage in `place`, such as "the database app". It is reported even if the record cannot be stored. Blocks.
@@ -43,6 +46,11 @@ impl Findings {
         log_failure(self.0.damage.change(|record| record.places.clear()));
     }
 
+    /// Repeats a write of the record that has failed. Blocks.
+    pub(crate) fn store_damage(&self) {
+        log_failure(self.0.damage.change(|_| {}));
+    }
+
     /// Clears the record, unless it has already been cleared with this value. Blocks.
     pub(crate) fn damage_repaired(&self, value: &str) -> io::Result<()> {
         self.0.damage.change(|record| {
@@ -56,8 +64,14 @@ impl Findings {
 #[derive(Default)]
 pub(crate) struct Damage {
     /// Its lock is held while the file is written. Reports do not take it, so they are answered while the volume hangs.
-    path: Mutex<Option<PathBuf>>,
+    file: Mutex<Option<RecordFile>>,
     record: Mutex<Option<Record>>,
+}
+
+struct RecordFile {
+    path: PathBuf,
+    /// The record has changed since the last write that succeeded.
+    is_outdated: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -70,7 +84,11 @@ struct Record {
 
 impl Damage {
     pub(crate) fn finding(&self) -> Option<Finding> {
-        let places = Vec::from_iter(locked(&self.record).as_ref()?.places.clone());
+        let mut places = Vec::from_iter(locked(&self.record).as_ref()?.places.clone());
+        if places.len() > 1 {
+            places.retain(|place| place != UNKNOWN_PLACE);
+        }
+
         let cause = format!("the server has found damaged data in {}", places.join(" and "));
         (!places.is_empty()).then(|| Finding::new(FindingKind::DataDamaged, cause))
     }
@@ -80,17 +98,20 @@ impl Damage {
     }
 
     fn change(&self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
-        let path = locked(&self.path);
+        let mut file = locked(&self.file);
         let before = locked(&self.record).clone().unwrap_or_default();
         let mut after = before.clone();
         change(&mut after);
-        if after == before {
+        if after == before && !file.as_ref().is_some_and(|file| file.is_outdated) {
             return Ok(());
         }
 
         let text = serde_json::to_vec(&after)?;
         *locked(&self.record) = Some(after);
-        path.as_ref().map_or(Ok(()), |path| state::write(path, &text))
+        let Some(file) = file.as_mut() else { return Ok(()) };
+        let written = state::write(&file.path, &text);
+        file.is_outdated = written.is_err();
+        written
     }
 }
 
@@ -135,6 +156,21 @@ mod tests {
 
         started(folder).data_replaced();
         assert!(!is_damaged(&started(folder)));
+    }
+
+    #[tokio::test]
+    async fn the_probe_stores_a_record_whose_write_has_failed() {
+        let volume = tempfile::tempdir().unwrap();
+        let folder = volume.path().join("manager");
+        let findings = started(&folder);
+        std::fs::write(&folder, "").unwrap();
+        findings.damage_found("the database app");
+
+        std::fs::remove_file(&folder).unwrap();
+        std::fs::create_dir(&folder).unwrap();
+        assert!(is_damaged(&findings) && !is_damaged(&started(&folder)));
+        findings.probe_once(folder.join("probe")).await;
+        assert!(is_damaged(&started(&folder)));
     }
 
     #[test]

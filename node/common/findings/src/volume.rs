@@ -31,8 +31,12 @@ impl Findings {
         }
     }
 
-    async fn probe_once(&self, path: PathBuf) {
-        let mut probe = tokio::task::spawn_blocking(move || write_and_remove(&path));
+    /// Once the volume works, it also gets the record of damage that it could not store.
+    pub(crate) async fn probe_once(&self, path: PathBuf) {
+        let findings = self.clone();
+        let mut probe = tokio::task::spawn_blocking(move || {
+            write_and_remove(&path).inspect(|()| findings.store_damage())
+        });
 
         let ended = if let Ok(ended) = tokio::time::timeout(HUNG_AFTER, &mut probe).await {
             ended

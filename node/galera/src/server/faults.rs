@@ -1,5 +1,7 @@
 //! The errors with which InnoDB reports damaged pages and failed reads. It has no counter for them.
 
+use quartet_findings::UNKNOWN_PLACE;
+
 use super::logs::split_level;
 
 /// How the messages about damage begin. The path of the table follows in quotes.
@@ -8,6 +10,10 @@ const DAMAGE: [&str; 2] = [
     // After `CHECK TABLE` has marked the table as corrupted, its pages are no longer read.
     "Got error 1877 when reading table ",
 ];
+/// The header of the page is damaged too. The path follows without quotes.
+const WRONG_HEADER: &str = "InnoDB: Space id and page no stored in the page, read in from ";
+/// Names no file. It is the only message about a page of zeros.
+const CORRUPTION: &str = "InnoDB: We detected index corruption";
 /// The number of the operating system's error follows.
 const READ_ERROR: &str = "InnoDB: Read error ";
 
@@ -28,7 +34,14 @@ impl DataFault {
             return rest.split(' ').next()?.parse().ok().map(Self::Read);
         }
 
-        let path = DAMAGE.iter().find_map(|start| text.strip_prefix(start))?.split('\'').nth(1)?;
+        if text.starts_with(CORRUPTION) {
+            return Some(Self::Damage(UNKNOWN_PLACE.to_owned()));
+        }
+
+        let path = match text.strip_prefix(WRONG_HEADER) {
+            Some(rest) => rest.split(' ').next()?,
+            None => DAMAGE.iter().find_map(|start| text.strip_prefix(start))?.split('\'').nth(1)?,
+        };
         let place = match path.rsplit('/').nth(1).filter(|folder| *folder != ".") {
             // MariaDB encodes special characters in the names of files.
             Some(folder) => format!("the database {}", folder.replace("@002d", "-")),

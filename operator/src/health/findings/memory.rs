@@ -28,12 +28,13 @@ impl Default for LastFindings {
 }
 
 impl LastFindings {
-    /// What is known about the pod. `report`: None if it could not be read this time.
-    pub(in crate::health) fn update(
-        &self,
-        pod: &PodHealth<'_>,
-        report: Option<FindingsReport>,
-    ) -> Option<FindingsReport> {
+    /// Gives the pod the findings that are known. `report`: None if it could not be read this time.
+    pub(in crate::health) fn update(&self, pod: &mut PodHealth<'_>, report: Option<FindingsReport>) {
+        pod.are_findings_remembered = report.is_none();
+        pod.findings = self.known(pod, report);
+    }
+
+    fn known(&self, pod: &PodHealth<'_>, report: Option<FindingsReport>) -> Option<FindingsReport> {
         let uid = pod.pod?.uid()?;
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(mut report) = report {

@@ -131,10 +131,11 @@ impl PodHealth<'_> {
         self.standing() == Some(Standing::Primary)
     }
 
-    /// It is healthy, and has said that nothing is wrong with its data.
+    /// It is healthy, and has just said that nothing is wrong with its data.
     fn is_sound(&self) -> bool {
         let faults = [FindingKind::VolumeFailing, FindingKind::DataDamaged, FindingKind::ReplicaStalled];
-        self.is_healthy() && self.findings.is_some() && !faults.into_iter().any(|kind| self.has(kind))
+        let has_answered = self.findings.is_some() && !self.are_findings_remembered;
+        self.is_healthy() && has_answered && !faults.into_iter().any(|kind| self.has(kind))
     }
 
     fn reports_damage(&self) -> bool {

@@ -1,13 +1,19 @@
 use std::collections::BTreeMap;
 
 use kube::core::object::HasStatus;
-use quartet_client::findings::{Finding, FindingKind};
+use quartet_client::findings::{Finding, FindingKind, FindingsReport};
 use quartet_crds::conditions::{MESSAGE_LENGTH, Reason, Type};
 use serde_json::{Value, json};
 
+use super::{
+    LastFindings,
+    redundancy::{Replacement, replacement},
+};
 use crate::{
     fixture::{Cluster, Model, condition, random, seeds},
-    galera_cluster, names, storage_cluster,
+    galera_cluster, names,
+    reconcile::Kind,
+    storage_cluster,
 };
 
 const REPLACE: &str = "replace-volume";
@@ -176,6 +182,24 @@ fn a_galera_member_is_replaced_only_beside_a_sound_one() {
         assert!(
             cluster.advises("Keep the volume") && !cluster.advises(REPLACE) && !cluster.advises("REINDEX")
         );
+    }
+}
+
+#[test]
+fn a_remembered_report_does_not_prove_that_a_member_has_all_data() {
+    let cluster = galera_cluster::fixture::cluster().settled();
+    let seen = cluster.seen();
+    let mut pods = galera_cluster::GaleraClusters::health(&cluster.resource, &seen);
+    let memory = LastFindings::default();
+    let report = |findings| FindingsReport::new(findings, Some(String::new()));
+
+    for (others_answer, expected) in [(true, Replacement::Safe), (false, Replacement::Unsafe)] {
+        memory.update(&mut pods[0], Some(report(vec![Finding::new(FindingKind::DataDamaged, "a cause")])));
+        for pod in &mut pods[1..3] {
+            memory.update(pod, others_answer.then(|| report(Vec::new())));
+            assert!(pod.findings.is_some());
+        }
+        assert_eq!(replacement(&pods[0], &pods), expected);
     }
 }
 
