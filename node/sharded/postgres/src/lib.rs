@@ -45,6 +45,7 @@ mod restore;
 mod rights;
 mod run;
 mod schema;
+mod sequences;
 mod server;
 mod service;
 mod shared_memory;

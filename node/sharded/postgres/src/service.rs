@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::archive::{ArchiveCounts, Archiver};
 use crate::reporter::Status;
+use crate::sequences::Sequences;
 use crate::statistics::Statistics;
 
 #[derive(Clone)]
@@ -29,6 +30,8 @@ pub(crate) struct ServiceState {
     drain: watch::Sender<Option<Instant>>,
     status: watch::Receiver<Status>,
     statistics: Arc<Statistics>,
+    /// Only on shard 0, which gives out all values.
+    sequences: Option<Sequences>,
     archived: ArchiveCounts,
     findings: Findings,
 }
@@ -46,6 +49,7 @@ impl ServiceState {
             drain,
             status: archiver.status.clone(),
             statistics: Arc::new(Statistics::new(archiver.instance.local.clone())),
+            sequences: (archiver.options.shard == 0).then(|| Sequences::new(archiver.instance.local.clone())),
             archived: archiver.counts.clone(),
             findings,
         }
@@ -110,6 +114,9 @@ async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Ref
     registry.register("postgres_wal_archived", "Segments of WAL that were copied to the bucket", segments);
     registry.register("postgres_wal_archive_failures", "Failed attempts to archive WAL", failures);
     state.findings.register(&mut registry);
+    if let Some(sequences) = &state.sequences {
+        sequences.register(&mut registry);
+    }
 
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();

@@ -62,7 +62,7 @@ impl Statistics {
     }
 }
 
-fn register(registry: &mut Registry, name: &str, help: &str, samples: &[(Labels, f64)]) {
+pub(crate) fn register(registry: &mut Registry, name: &str, help: &str, samples: &[(Labels, f64)]) {
     match (name.strip_suffix("_total"), samples) {
         (Some(name), _) => {
             let family = Family::<Labels, Counter<f64>>::default();
@@ -85,6 +85,6 @@ fn register(registry: &mut Registry, name: &str, help: &str, samples: &[(Labels,
 }
 
 /// The encoder writes the values of labels as they are.
-fn escaped(value: &str) -> String {
+pub(crate) fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -2,6 +2,7 @@
 
 mod damage;
 mod limits;
+mod sequences;
 mod stalls;
 
 use std::time::{Duration, Instant};
