@@ -38,7 +38,7 @@ def each(count, work):
 
 
 def fill(prefix, count, value):
-    assert all(each(count, lambda at: cache.get_or_set(f"{prefix}:{at}", value, [None, 3600][at % 2]) == value))
+    assert all(each(count, lambda at: cache.get_or_set(f"{prefix}:{at}", value, 3600) == value))
     assert cache.get_or_set(f"{prefix}:last", value) == value == cache.get(f"{prefix}:last"), "it is not cached"
     assert len(list(a.scan_iter(f":1:{prefix}:*"))) < count, "nothing was evicted"
 
@@ -55,9 +55,9 @@ if os.environ["STEP"] == "fill":
 elif os.environ["STEP"] == "flood":
     take_locks("start")
     fill("report", int(os.environ["REPORTS"]), "x" * 50_000)
-    assert all(each(300, lambda at: cache.add(f"row:{at}", "x" * 2000, None)))
+    assert all(each(300, lambda at: cache.add(f"row:{at}", "x" * 2000, 3600)))
     take_locks("large")
-    fill("page", 1000, "x" * 800)
+    fill("page", 1300, "x" * 800)
     take_locks("small")
     # Each of these could be a lock.
     added = sum(each(800, add))

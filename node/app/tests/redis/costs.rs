@@ -93,7 +93,8 @@ async fn a_pipeline_for_one_partition_takes_few_round_trips_and_syncs() {
     };
 
     for (commands, expected) in [
-        (thousand(|at| format!("SET {MARK}:{at} v")), vec!["+OK"]),
+        (thousand(|at| format!("SET {MARK}:{at} v EX 600")), vec!["+OK"]),
+        (thousand(|at| format!("SET {MARK}:kept:{at} v")), vec!["+OK"]),
         (thousand(|at| format!("SET {MARK}:new:{at} v NX")), vec!["+OK"]),
         (thousand(|at| format!("GET {MARK}:{at}")), vec!["v"]),
         (thousand(|at| format!("GET {MARK}:missing:{at}")), vec!["$-1"]),
@@ -106,6 +107,66 @@ async fn a_pipeline_for_one_partition_takes_few_round_trips_and_syncs() {
         println!("{}: {} round trips at most, {entries} entries", commands[0], round_trips(&traffic));
         assert!(replies.chunks(expected.len()).all(|replies| replies == expected), "{replies:?}");
         assert!((1..=30).contains(&round_trips(&traffic)) && entries <= 30, "{}", commands[0]);
+    }
+}
+
+/// A hundred keys, each followed by the suffix.
+fn hundred_keys(prefix: &str, suffix: &str) -> String {
+    (0..100).map(|at| format!("{MARK}:{prefix}:{at}{suffix}")).collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn the_commands_of_a_cache_for_many_keys_take_one_round_trip() {
+    let relayed = Relayed::start().await;
+    let mut client = relayed.remote_client().await;
+    let get_many = vec![format!("MGET {}", hundred_keys("page", ""))];
+    // Django sends this for `set_many`.
+    let mut set_many = vec!["MULTI".to_owned(), format!("MSET {}", hundred_keys("page", " v"))];
+    set_many.extend((0..100).map(|at| format!("EXPIRE {MARK}:page:{at} 600")));
+    set_many.push("EXEC".into());
+    let mixed = (0..60).map(|at| match at % 4 {
+        0 => format!("HSET {MARK}:hash:{at} a 1"),
+        1 => format!("EXPIRE {MARK}:hash:{} 600", at - 1),
+        2 => format!("GET {MARK}:missing:{at}"),
+        _ => format!("SET {MARK}:string:{at} v EX 600"),
+    });
+    let delete_many = vec![format!("DEL {}", hundred_keys("page", ""))];
+
+    for (commands, last_reply) in
+        [(&get_many, "$-1"), (&set_many, ":1"), (&mixed.collect(), "+OK"), (&delete_many, ":100")]
+    {
+        let (replies, traffic) = relayed.record(&mut client, commands).await;
+        assert_eq!(replies.last().unwrap(), last_reply);
+        // The relay may read a long request in two blocks. An entry of the log would go to two more members.
+        assert!((1..=2).contains(&round_trips(&traffic)), "{}: {}", commands[0], round_trips(&traffic));
+    }
+
+    client.send(&set_many);
+    until("reads of keys with lines need no request", async || {
+        let (replies, traffic) = relayed.record(&mut client, &get_many).await;
+        assert_eq!(replies, ["v"; 100]);
+        (traffic.request_bytes() == 0).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn missing_keys_and_deletions_take_few_requests_for_each_of_eight_partitions() {
+    let relayed = Relayed::with_partitions("8", &[]).await;
+    let mut client = relayed.remote_client().await;
+    let keys = ["a", "b", "c", "d"].map(|prefix| hundred_keys(prefix, "")).join(" ");
+
+    for (command, last_reply, requests_max) in
+        [("MGET", "v", 3 * 8), ("EXISTS", ":100", 3 * 8), ("DEL", ":100", 8)]
+    {
+        // Leaders still move for a moment after the start, and requests are then repeated.
+        until("it takes few requests", async || {
+            client.ask(&format!("MSET {}", hundred_keys("d", " v")));
+            let (replies, traffic) = relayed.record(&mut client, &[format!("{command} {keys}")]).await;
+            assert_eq!(replies.last().unwrap(), last_reply);
+            (round_trips(&traffic) <= requests_max).then_some(())
+        })
+        .await;
     }
 }
 
@@ -143,15 +204,15 @@ async fn each_command_of_a_pipeline_decides_its_own_durability_and_room() {
     let lines = |text: &str| text.split(", ").map(str::to_owned).collect::<Vec<_>>();
     assert_eq!(client.ask("SETNX was-durable 1"), ":1");
     client.send(&lines(
-        "SETNX released 1, DEL released, SET released 2, DEL was-durable, SET was-durable 2, \
-         SETNX kept 1, SET kept 2, SET plain 2, SET retaken 1, DEL retaken, SETNX retaken 2",
+        "SETNX released 1, DEL released, SET released 2 EX 600, DEL was-durable, SET was-durable 2 EX 600, \
+         SETNX kept 1, SET kept 2 EX 600, SET plain 2 EX 600, SET retaken 1, DEL retaken, SETNX retaken 2",
     ));
 
     // The room ends within this pipeline. Its later commands still run, and a deletion makes room for the next one.
     let value = "v".repeat(1000);
     let mut commands = thousand(|at| format!("SET filler:{at} {value} NX"));
     commands.extend(lines(&format!(
-        "SET after 1, DEL filler:0, SET filler:a {value} NX, SET filler:bbb {value} NX"
+        "SET after 1 EX 600, DEL filler:0, SET filler:a {value} NX, SET filler:bbb {value} NX"
     )));
     let replies = client.send(&commands);
     let fitting = replies.iter().take_while(|reply| *reply == "+OK").count();
@@ -240,6 +301,44 @@ async fn scripts_on_one_key_share_entries_and_each_keeps_its_limits_and_room() {
 }
 
 #[tokio::test]
+async fn transactions_on_one_counter_share_entries_and_each_gets_its_own_replies() {
+    const CLIENTS: usize = 50;
+    let mut relayed = Relayed::start().await;
+    assert_eq!(relayed.remote_client().await.ask("SET durable:sum 0"), "+OK");
+    let mut clients: Vec<_> = (0..CLIENTS).map(|number| Client::new(&relayed.cluster, number)).collect();
+
+    let rounds = sized(20, 200);
+    let entries_before = relayed.log_entries().await;
+    for round in 0..rounds {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let own = format!("INCR durable:client:{number}");
+            client.write(&["MULTI".into(), "INCR durable:sum".into(), own, "EXEC".into()]).unwrap();
+        }
+
+        let mut sums = Vec::new();
+        for client in &mut clients {
+            let replies: Vec<_> = (0..4).flat_map(|_| client.read().unwrap()).collect();
+            assert_eq!(replies[4], format!(":{}", round + 1), "{replies:?}");
+            sums.push(replies[3][1..].parse::<usize>().unwrap());
+        }
+        sums.sort_unstable();
+        assert_eq!(sums, (round * CLIENTS + 1..).take(CLIENTS).collect::<Vec<_>>());
+    }
+
+    let entries = relayed.log_entries().await - entries_before;
+    println!("{} transactions in {entries} entries", rounds * CLIENTS);
+    assert!(entries < (rounds * CLIENTS / 3) as u64, "{entries}");
+
+    relayed.cluster.start_all();
+    relayed.cluster.all_ready().await;
+    let reads = ["GET durable:sum".into(), "GET durable:client:7".into()];
+    assert_eq!(
+        Client::new(&relayed.cluster, 0).send(&reads),
+        [rounds * CLIENTS, rounds].map(|sum| sum.to_string())
+    );
+}
+
+#[tokio::test]
 async fn a_command_on_a_large_collection_moves_as_few_bytes_as_on_a_small_one() {
     let relayed = Relayed::start().await;
     let mut client = relayed.remote_client().await;
@@ -301,7 +400,7 @@ async fn reads_over_a_narrow_or_long_link_get_their_values() {
         let home = relayed.home().await;
         let mut writer = Client::new(&relayed.cluster, home);
         for key in 0..reads {
-            assert_eq!(writer.ask(&format!("SET {key} {value}")), "+OK");
+            assert_eq!(writer.ask(&format!("SET {key} {value} EX 600")), "+OK");
         }
         relayed.link.set(speed);
         relayed.link.set_delay(Duration::from_millis(delay_ms));

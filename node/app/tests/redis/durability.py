@@ -33,6 +33,12 @@ def write(keys):
         way(key, value)
 
 
+def write_with_ttl(keys):
+    for key, (way, value) in keys.items():
+        way(key, value)
+        assert a.expire(key, 3600)
+
+
 def metrics():
     return "".join(urllib.request.urlopen(url + "/metrics").read().decode() for url in os.environ["MEMBERS"].split())
 
@@ -51,7 +57,8 @@ limits, payments = cases(["app:limit:"], CONDITIONAL), {f"payment#{at}": b"r" * 
 kept = {key: value for key, (_, value) in (conditional | earlier).items()} | payments
 
 if os.environ["STEP"] == "undeclared":
-    write(conditional | earlier)
+    write(conditional)
+    write_with_ttl(earlier)
     assert not warnings()
     with TestCase().assertRaises(redis.OutOfMemoryError):
         for at in range(1000):
@@ -71,7 +78,8 @@ elif os.environ["STEP"] == "declared":
         time.sleep(0.05)
     assert not warnings() and a.keys("app:limit:*")
     assert all(b.set(f"app:limit:new:{at:0900}", "x" * 900, nx=True) for at in range(500))
-    write(sessions | limits | plain)
+    write(limits)
+    write_with_ttl(sessions | plain)
     assert a.incr("app:limit:kept") and b.sadd("session:set", "a") and c.zadd("ranks", {"a": 1}, nx=True)
     assert redis.Redis("127.0.0.1", int(sys.argv[1]), db=3).set(b"session:\xff", 1)
     urllib.request.urlopen(os.environ["HTTP"] + "/cache/put", json.dumps({"key": "session:http", "value": "1"}).encode())

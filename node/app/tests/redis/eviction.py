@@ -1,4 +1,4 @@
-"""The order of eviction, in a cache of 4 MiB with one partition, whose home has room for 2 MiB."""
+"""The order of eviction, in a cache of 2 MiB with one partition, whose home uses all of it."""
 
 import functools, os, random, sys
 
@@ -10,9 +10,9 @@ VALUE = b"x" * 10_000
 # Keys that are only read through copies stay, while unread pages fill the cache twice.
 for reader in members:
     sessions = {f"session:{at}": "ada" for at in range(100)}
-    reader.mset(sessions)
+    assert all(reader.set(key, value, ex=3600) for key, value in sessions.items())
     for at in range(45):
-        assert all(reader.mget(list(sessions))) and reader.set(f"page:{at}", VALUE * 10)
+        assert all(reader.mget(list(sessions))) and reader.set(f"page:{at}", VALUE * 10, ex=3600)
     assert len(reader.keys("session:*")) == 100 and len(reader.keys("page:*")) < 25
     reader.flushall()
 
@@ -27,11 +27,11 @@ def hit_rate(clients):
     for at, key in enumerate(reads):
         client = clients[at % len(clients)]
         if client.get(key) is None:
-            misses += client.set(key, VALUE)
+            misses += client.set(key, VALUE, ex=3600)
     return 1 - misses / len(reads)
 
 
-assert all(real.set(key, VALUE) for key in range(CAPACITY))
+assert all(real.set(key, VALUE, ex=3600) for key in range(CAPACITY))
 real.config_set("maxmemory", real.info()["used_memory"], "maxmemory-policy", "allkeys-lru")
 real.flushall()
 exact = functools.lru_cache(CAPACITY)(str)

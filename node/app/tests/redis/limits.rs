@@ -1,5 +1,7 @@
 //! A SyncCluster whose cache, state or memory is full.
 
+mod snapshots;
+
 use std::process::Command;
 
 use quartet_test_support::installed::run;
@@ -41,7 +43,7 @@ async fn the_rule_for_durable_keys_says_what_survives_a_crash() {
 
 #[tokio::test]
 async fn a_skewed_load_has_the_hit_rate_of_redis() {
-    let cluster = Cluster::start(&["sync", "--partitions", "1", "--cache-max-bytes", "4Mi"]).await;
+    let cluster = Cluster::start(&["sync", "--cache-max-bytes", "2Mi"]).await;
     beside_redis(script("eviction.py", &cluster).env("READS", sized("3000", "100000"))).await;
 }
 
@@ -59,20 +61,26 @@ async fn a_full_cluster_answers_the_repeat_of_a_message() {
 
 #[tokio::test]
 async fn many_large_replies_fit_the_memory_limit() {
-    within_the_memory_limit("mget").await;
+    for partitions in ["1", "8"] {
+        within_the_memory_limit("mget", partitions).await;
+    }
 }
 
 #[cfg(feature = "long")]
 #[tokio::test]
 async fn all_protocols_and_stalled_clients_fit_the_memory_limit() {
-    within_the_memory_limit("all").await;
+    for partitions in ["1", "8"] {
+        within_the_memory_limit("all", partitions).await;
+    }
 }
 
 /// The kernel refuses more writable memory than the limit, also if it is not resident. That ends a member.
-async fn within_the_memory_limit(step: &str) {
+async fn within_the_memory_limit(step: &str, partitions: &str) {
     // Otherwise the allocator maps 1 GiB ahead, and each core adds a stack.
     let environment = vec![("MIMALLOC_ARENA_RESERVE", "32MiB".into()), ("TOKIO_WORKER_THREADS", "2".into())];
-    let cluster = Cluster::start_with(&["sync", "--memory-limit", "256Mi"], environment).await;
+    let cluster =
+        Cluster::start_with(&["sync", "--partitions", partitions, "--memory-limit", "256Mi"], environment)
+            .await;
     for process in cluster.members.iter().filter_map(Process::id) {
         run(Command::new("prlimit").args([format!("--pid={process}"), format!("--data={}", 256 << 20)]));
     }

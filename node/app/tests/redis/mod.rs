@@ -7,7 +7,9 @@ mod libraries;
 mod limits;
 mod order;
 mod restarts;
+mod several_keys;
 mod transactions;
+mod without_ttl;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -100,12 +102,14 @@ async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
 
 #[tokio::test]
 async fn generated_commands_get_the_replies_of_redis() {
-    compare_with_redis(&["sync", "--partitions", "2"], "0.2").await;
+    for partitions in ["1", "8"] {
+        compare_with_redis(&["sync", "--partitions", partitions], "0.2").await;
+    }
 }
 
 #[tokio::test]
 async fn generated_transactions_get_the_replies_of_redis() {
-    for partitions in ["1", "4"] {
+    for partitions in ["1", "8"] {
         compare_with_redis(&["sync", "--partitions", partitions, "--durable-keys", "a*,z"], "1").await;
     }
 }

@@ -17,7 +17,7 @@ for at in range(400):
 assert 200 < len(held) < 400, len(held)
 
 for at in range(60):
-    client.set(f"page:{at}", "x" * 50_000)
+    client.set(f"page:{at}", "x" * 50_000, ex=3600)
 assert client.mget(list(held)) == list(held.values()), "a lock was evicted"
 assert client.lock("orders", timeout=60).acquire(blocking=False)
 try:

@@ -143,8 +143,9 @@ async fn a_connection_knows_its_scripts_after_an_eviction_and_a_crash_until_they
     let call = [format!("EVALSHA {digest} 1 a"), format!("EVALSHA {digest} 1 b")];
 
     let mut other = Client::new(&cluster, leader + 2);
+    let page = "x".repeat(10_000);
     for key in 0..500 {
-        other.ask(&format!("SETRANGE page:{key} 10000 x"));
+        other.ask(&format!("SET page:{key} {page} EX 600"));
     }
     assert_eq!(other.multi_until_run(&[format!("SCRIPT EXISTS {digest}")]), [":0"]);
     assert_eq!(client.multi_until_run(&call), [":7"; 2]);

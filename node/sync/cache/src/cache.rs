@@ -347,10 +347,11 @@ impl Cache {
         self.home.is_handing_over(now)
     }
 
-    /// Half of the memory is for the values of so many partitions. A member that leads more, because it stands in for
-    /// another one, takes their room from its lines.
-    pub fn set_fair_share(&mut self, partitions: usize) {
-        self.home.set_fair_share(partitions);
+    /// Half of the memory is for the values of this member's equal share of the partitions. A member that leads more,
+    /// because it stands in for another one, takes their room from its lines. The home of the only partition needs no lines,
+    /// so its values get all of the memory.
+    pub fn set_cluster_size(&mut self, partitions: usize, members: usize) {
+        self.home.set_cluster_size(partitions, members);
     }
 
     /// Lets a new home start early. Call this only if these are all members that ever existed.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quartet_raft::MemberId;
 
 use crate::home::Request;
-use crate::message::Refusal;
+use crate::message::{Refusal, Transaction};
 use crate::structure::Structure;
 
 /// Whether the log of a partition has a key. Must not block.
@@ -31,12 +31,23 @@ pub struct Job {
     pub must_load: bool,
     /// The structure that belongs to `value`. Before the caller finishes the job, it sets the one of [`Done::value`].
     pub structure: Option<Structure>,
+    /// The caller sets this if the job replaces an evictable value. If there is no room for the new one, the old one is
+    /// dropped, because clients that ignore the refusal would go on reading it.
+    pub is_value_outdated: bool,
     /// A write must not begin from then on.
     pub times_out_at: Duration,
-    /// For the update of a [transaction](crate::message::Transaction): one for each of its keys, in their order.
+    /// For the update of a [transaction](crate::message::Transaction): one for each of its keys, in their order. After them
+    /// come the keys that only the [`next_updates`](Self::next_updates) have.
     pub parts: Vec<Job>,
+    /// How many of the parts are keys of the job's own transaction.
+    pub own_parts: usize,
+    /// Transactions that wait behind this one for a durable key. The job may do the first of them too, so that they share an
+    /// entry of the log.
+    pub next_updates: Vec<NextUpdate>,
     /// For a part: the value after the transaction's previous update. It may have expired or been evicted since.
     pub seen: Option<(Value, Option<Structure>)>,
+    /// Within a term, it differs after each write of the key, and after some writes of other keys.
+    pub change_count: u32,
     /// The transaction that the parts belong to.
     pub(crate) transaction: Option<String>,
     pub(crate) from: MemberId,
@@ -46,8 +57,16 @@ pub struct Job {
     pub(crate) bytes_max: Option<u64>,
     /// The version of the value that the job loads or writes.
     pub(crate) version: u64,
-    /// See [`Job::next_tasks`].
+    /// The requests of the [next tasks](Job::next_tasks), or of the next updates.
     pub(crate) followers: Vec<Request>,
+}
+
+/// See [`Job::next_updates`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct NextUpdate {
+    pub transaction: Transaction,
+    /// For each of its keys, the position in [`Job::parts`].
+    pub positions: Vec<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +97,8 @@ pub struct DoneParts {
     /// One for each part. If one is committed, all have taken effect.
     pub parts: Vec<Done>,
     pub answer: Bytes,
+    /// The answers to the first of [`Job::next_updates`], which were done too.
+    pub shared: Vec<Bytes>,
 }
 
 #[derive(Debug)]
@@ -102,15 +123,22 @@ pub enum Change {
     Committed,
 }
 
+impl Job {
+    /// Whether the home must forget its value after this refusal.
+    pub(crate) fn loses_value(&self, refusal: Refusal) -> bool {
+        refusal == Refusal::Unknown || (refusal == Refusal::Full && self.is_value_outdated)
+    }
+}
+
 impl DoneParts {
     /// The result of the whole job, and those of its parts.
     pub(crate) fn split(self) -> (Done, Vec<Done>) {
-        let Self { mut parts, answer } = self;
+        let Self { mut parts, answer, shared } = self;
         let is_committed = parts.iter().any(|part| part.change == Change::Committed);
         let change = if is_committed { Change::Committed } else { Change::InMemory };
         for part in parts.iter_mut().filter(|part| part.change != Change::None) {
             part.change = change;
         }
-        (Done { value: None, change, existed: false, answer, shared: Vec::new() }, parts)
+        (Done { value: None, change, existed: false, answer, shared }, parts)
     }
 }

@@ -99,6 +99,8 @@ impl Lines {
     }
 
     /// `now` must be read after the request arrived, so that leases have expired if the member was suspended.
+    ///
+    /// With a `timeout` of zero, only a line can answer.
     pub(crate) fn get(
         &mut self,
         now: Duration,
@@ -116,6 +118,9 @@ impl Lines {
                 let _ = self.begin(now, renewal, false, out);
             }
             return Response::Done(Outcome::Found(found));
+        }
+        if timeout.is_zero() {
+            return Response::Done(Outcome::Failed(Failure::Unavailable));
         }
         self.begin(now, Pending { bytes_max, ..Pending::new(partition, key, None, now + timeout) }, true, out)
     }

@@ -54,6 +54,10 @@ pub struct Put {
     /// Limit for all keys of the partition.
     #[prost(uint64, tag = "7")]
     pub bytes_max: u64,
+    /// The key is durable only because it has no TTL. This is a note for its home, and no rule of the log depends on it. So
+    /// members of older versions may drop it, and the key then stays durable.
+    #[prost(bool, tag = "8")]
+    pub is_durable_until_ttl: bool,
 }
 
 /// Writes several keys, or none of them.
@@ -278,6 +282,7 @@ impl Table {
         }
         self.revision += 1;
         kept.revision = self.revision;
+        kept.is_durable_until_ttl = put.is_durable_until_ttl;
         // Replicated time is rounded down. One more, so that a key never expires early.
         let expires_at = put.ttl_ms.map(|ttl_ms| now.saturating_add(ttl_ms).saturating_add(1));
         kept.expires_at = if put.keeps_ttl { earlier_expiry } else { expires_at };

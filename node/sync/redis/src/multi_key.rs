@@ -27,6 +27,7 @@ pub struct Dump {
     value: Bytes,
     #[prost(int64, optional, tag = "2")]
     ttl_ms: Option<i64>,
+    /// The new key is durable even if it has a TTL.
     #[prost(bool, tag = "3")]
     is_durable: bool,
 }
@@ -102,7 +103,7 @@ impl Slot {
                 let dump = self.stored_value().map(|value| Dump {
                     value,
                     ttl_ms: self.ttl_ms,
-                    is_durable: self.is_durable,
+                    is_durable: self.is_durable && !self.is_durable_until_ttl,
                 });
                 if name == TAKE {
                     self.set_ttl(Some(0));

@@ -21,6 +21,10 @@ pub struct Slot {
     pub is_ttl_changed: bool,
     /// The key was durable before the program.
     pub is_durable: bool,
+    /// It was durable only because it had no TTL.
+    pub is_durable_until_ttl: bool,
+    /// A command such as `SET` has replaced the whole value.
+    pub is_overwritten: bool,
     /// The key was made with `NX`, or by a script that may take a lock.
     pub becomes_durable: bool,
     /// The structure of a large collection. `value` is then its head.
@@ -267,6 +271,7 @@ impl Slot {
         }
         // A copy, so that the value does not keep the whole request in memory.
         self.store_string(Bytes::copy_from_slice(value))?;
+        self.is_overwritten = true;
         self.becomes_durable |= options.exists == Some(false);
         if !options.inverts_ttl {
             self.set_ttl(ttl_ms);

@@ -72,6 +72,10 @@ pub struct Report {
     /// After a trial: there is no room for that. For a pipeline: it had no effect, because a command may lack room.
     #[prost(bool, tag = "5")]
     pub is_full: bool,
+    /// If two runs with the same keys have the same stamp, none of these keys has changed between their starts. Homes of older
+    /// versions leave it out.
+    #[prost(fixed64, optional, tag = "6")]
+    pub stamp: Option<u64>,
 }
 
 /// One key while a run is executed.
@@ -108,8 +112,17 @@ impl Run {
         self.actions.iter().any(|action| action.step.is_script())
     }
 
+    /// Whether it takes about as much time and memory as its request and its replies have bytes.
+    pub fn is_plain(&self) -> bool {
+        let is_plain = |step: &Step| ["get", "exists", "set", "del"].iter().any(|name| step.is(name));
+        self.actions.iter().all(|action| is_plain(&action.step))
+    }
+
     /// No action starts after the deadline.
     pub fn execute(&self, keys: &mut [KeyState], deadline: Instant) -> Result<List, Stop> {
+        for key in &mut *keys {
+            key.slot.build_structure();
+        }
         if self.mode() == Mode::Pipeline {
             return self.execute_pipeline(keys, deadline);
         }
@@ -213,8 +226,9 @@ impl KeyState {
             return reply;
         }
 
-        if step.is(DUMP) {
-            self.slot.is_durable |= self.slot.becomes_durable || self.is_conditional;
+        if step.is(DUMP) && (self.slot.becomes_durable || self.is_conditional) {
+            self.slot.is_durable = true;
+            self.slot.is_durable_until_ttl = false;
         }
         self.slot.apply(step)
     }
@@ -232,6 +246,8 @@ impl KeyState {
         if self.slot.value.is_none() {
             self.was_deleted = true;
             self.slot.becomes_durable = false;
+            // A new value does not inherit the reason for which the key was durable.
+            self.slot.is_durable_until_ttl = true;
         } else if self.slot.is_changed && (self.slot.is_durable || self.slot.becomes_durable) {
             self.durable_bytes_max = self.durable_bytes_max.max(Some(self.slot.value_bytes()));
         }

@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::Stored;
 use crate::job::{Change, Done, Finished, Job, Value};
 use crate::lru::OVERHEAD_BYTES;
-use crate::message::{HandedValue, Page, PageDetails, Refusal, fetched};
+use crate::message::{HandedValue, Page, PageDetails, fetched};
 use crate::structure::Structure;
 use crate::{micros, millis};
 
@@ -72,7 +72,7 @@ impl HandedOverValues {
         self.jobs = self.jobs.saturating_sub(1);
         let value = match finished {
             Ok(Done { change: Change::Committed, value, .. }) => value.clone(),
-            Err(Refusal::Unknown) => None,
+            Err(refusal) if job.loses_value(*refusal) => None,
             _ => return,
         };
         if job.value.as_ref().is_some_and(|before| before.revision == 0) {

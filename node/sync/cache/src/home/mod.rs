@@ -23,8 +23,8 @@ use handed_over::HandedOverValues;
 use leadership::Leadership;
 use values::{Stored, Values};
 
-/// Shared leases may cover one line for so many bytes of the cache.
-const BYTES_PER_COVERED_LINE: usize = 1024;
+/// Shared leases may cover one line for so many bytes of the memory for values.
+const BYTES_PER_COVERED_LINE: usize = 512;
 
 /// The values of all partitions that this member leads.
 pub(crate) struct Home {
@@ -35,8 +35,9 @@ pub(crate) struct Home {
     handed_over: BTreeMap<(u32, u64), HandedOverValues>,
     /// The limit of the whole cache.
     bytes_max: usize,
-    /// See [`crate::Cache::set_fair_share`].
+    /// How many partitions each member leads if they are spread evenly. See [`crate::Cache::set_cluster_size`].
     fair_share: usize,
+    has_one_partition: bool,
 }
 
 /// What a step of a [`Leadership`] works with.
@@ -57,18 +58,23 @@ impl Home {
             handed_over,
             bytes_max,
             fair_share: usize::MAX,
+            has_one_partition: false,
         }
     }
 
-    pub(crate) fn set_fair_share(&mut self, partitions: usize) {
-        self.fair_share = partitions.max(1);
+    pub(crate) fn set_cluster_size(&mut self, partitions: usize, members: usize) {
+        self.fair_share = partitions.div_ceil(members.max(1)).max(1);
+        self.has_one_partition = partitions == 1;
         self.divide_memory();
     }
 
     fn divide_memory(&mut self) {
-        let (half, led) = (self.bytes_max / 2, self.leaderships.len().max(1));
-        self.values.limit((half / self.fair_share).saturating_mul(led).clamp(half, self.bytes_max));
-        self.values.covered_max = self.bytes_max / BYTES_PER_COVERED_LINE / led;
+        let led = self.leaderships.len().max(1);
+        let share_bytes = if self.has_one_partition { self.bytes_max } else { self.bytes_max / 2 };
+
+        let led_bytes = (share_bytes / self.fair_share).saturating_mul(led);
+        self.values.limit(led_bytes.clamp(share_bytes, self.bytes_max));
+        self.values.covered_max = share_bytes / BYTES_PER_COVERED_LINE / led;
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
+use super::counters::{COUNTER, Counters};
 use crate::job::{Change, Done, DoneParts, Finished, Job, Task, Value};
 use crate::message::{Kind, Message, Recalled, Refusal, Transaction};
 use crate::structure::Structure;
@@ -13,7 +14,7 @@ use crate::{Cache, Effect, Limits, NewValue, Outcome, Response};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const PARTITION: u32 = 0;
-/// The only durable key. An update adds 1 to it.
+/// A durable key. An update adds 1 to it.
 pub(super) const SUM: &str = "sum";
 
 /// An update of such a key makes its argument a structure, and answers with the earlier one.
@@ -82,6 +83,7 @@ pub(super) struct Cluster {
     opened: u64,
     /// Writes to the log.
     pub(super) entries: u64,
+    pub(super) counters: Counters,
 }
 
 pub(super) fn member(ordinal: u16) -> MemberId {
@@ -89,7 +91,8 @@ pub(super) fn member(ordinal: u16) -> MemberId {
 }
 
 fn cache(ordinal: u16, limits: Limits, first_id: u64) -> Cache {
-    Cache::new(member(ordinal), limits, first_id).with_durable_keys(Box::new(|_, key| key == SUM))
+    let is_durable = |_, key: &str| key == SUM || key.starts_with(COUNTER);
+    Cache::new(member(ordinal), limits, first_id).with_durable_keys(Box::new(is_durable))
 }
 
 /// The answer has a line for each key, with the new version and the previous value.
@@ -111,7 +114,7 @@ fn set_all(job: &Job) -> DoneParts {
             shared: Vec::new(),
         });
     }
-    DoneParts { parts, answer: lines.join("\n").into() }
+    DoneParts { parts, answer: lines.join("\n").into(), shared: Vec::new() }
 }
 
 fn replace_structure(job: &mut Job) -> Done {
@@ -159,6 +162,7 @@ impl Cluster {
             sum: 0,
             opened: 0,
             entries: 0,
+            counters: Counters::default(),
         }
     }
 
@@ -424,6 +428,14 @@ impl Cluster {
                 self.opened = self.opened.max(if confirmed { term } else { 0 });
             }
             Event::Wake { .. } => {}
+            Event::Run { job, .. } if job.key.starts_with(COUNTER) => {
+                cache.finish(now, &job, Ok(self.counters.read(&job)));
+            }
+            Event::Run { job, .. } if job.parts.iter().any(|part| part.key.starts_with(COUNTER)) => {
+                let is_deposed = job.term < self.opened;
+                let finished = if is_deposed { Err(Refusal::NotHome) } else { self.counters.update(&job) };
+                cache.finish_parts(now, &job, finished);
+            }
             Event::Run { job, .. } if !job.parts.is_empty() => {
                 cache.finish_parts(now, &job, Ok(set_all(&job)));
             }

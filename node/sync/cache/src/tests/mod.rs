@@ -2,6 +2,7 @@
 
 mod bursts;
 mod cluster;
+mod counters;
 mod eviction;
 mod handover;
 mod locks;

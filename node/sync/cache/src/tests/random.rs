@@ -1,6 +1,7 @@
 //! Random schedules of requests and faults, whose histories a checker verifies.
 
 mod bursts;
+mod sharing;
 
 use std::collections::BTreeMap;
 

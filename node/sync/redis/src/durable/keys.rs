@@ -25,11 +25,18 @@ pub(super) struct Kept {
     pub(super) large: Option<Arc<Elements>>,
     pub(super) revision: u64,
     pub(super) expires_at: Option<u64>,
+    /// See [`super::Put::is_durable_until_ttl`].
+    pub(super) is_durable_until_ttl: bool,
 }
 
 impl Keys {
     pub fn contains(&self, name: &str) -> bool {
         self.entries().get(name).is_some()
+    }
+
+    /// Whether the key has this revision, and is durable only because it has no TTL.
+    pub fn is_durable_until_ttl(&self, name: &str, revision: u64) -> bool {
+        self.entries().get(name).is_some_and(|kept| kept.revision == revision && kept.is_durable_until_ttl)
     }
 
     /// The large collection that the key has at this revision. No pair is copied.

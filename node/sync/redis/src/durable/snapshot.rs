@@ -28,13 +28,16 @@ struct Entry {
     revision: u64,
     #[prost(uint64, optional, tag = "3")]
     expires_at: Option<u64>,
+    #[prost(bool, tag = "4")]
+    is_durable_until_ttl: bool,
 }
 
 impl Table {
     pub fn restored(Snapshot { epoch, revision, entries }: Snapshot) -> Self {
         let mut table = Self { epoch, revision, ..Self::default() };
-        for (name, Entry { value, revision, expires_at }) in entries {
-            table.insert(&name, Kept { value, revision, expires_at, ..Kept::default() });
+        for (name, Entry { value, revision, expires_at, is_durable_until_ttl }) in entries {
+            table
+                .insert(&name, Kept { value, revision, expires_at, is_durable_until_ttl, ..Kept::default() });
         }
         table
     }
@@ -67,7 +70,7 @@ impl Kept {
         }
         self.record = self.encode(name);
 
-        let after_value = Entry { value: Bytes::new(), revision: self.revision, expires_at: self.expires_at };
+        let after_value = self.entry_with(Bytes::new());
         let end = self.record.len() - after_value.encoded_len();
         self.value = self.record.slice(end - self.value.len()..end);
     }
@@ -79,6 +82,11 @@ impl Kept {
     }
 
     fn entry(&self) -> Entry {
-        Entry { value: self.stored_value(), revision: self.revision, expires_at: self.expires_at }
+        self.entry_with(self.stored_value())
+    }
+
+    fn entry_with(&self, value: Bytes) -> Entry {
+        let Self { revision, expires_at, is_durable_until_ttl, .. } = *self;
+        Entry { value, revision, expires_at, is_durable_until_ttl }
     }
 }

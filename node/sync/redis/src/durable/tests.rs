@@ -48,7 +48,8 @@ proptest! {
             prop_assert_ne!(old.ttl_ms, Some(0));
             let (epoch, revision) = (old.epoch ^ u64::from(wrong == 0), old.revision ^ u64::from(wrong == 1));
             let value = length.map(|length| vec![7; length]);
-            let put = Put { epoch, name, revision, value, ttl_ms, keeps_ttl, bytes_max: BYTES_MAX };
+            let is_durable_until_ttl = ttl_ms.is_none();
+            let put = Put { epoch, name: name.clone(), revision, value, ttl_ms, keeps_ttl, bytes_max: BYTES_MAX, is_durable_until_ttl };
             let command = Command { open: Some(epoch), put: (wrong != 2).then_some(put) };
             let answer = table.apply(now, command.clone());
             prop_assert_eq!(&restored.apply(now, command), &answer);
@@ -57,6 +58,10 @@ proptest! {
             prop_assert!(table.bytes() <= BYTES_MAX);
             restored = Table::restored(Snapshot::decode(&*table.snapshot().encode_to_vec()).unwrap());
             prop_assert_eq!(restored.deadline(), table.deadline());
+            if answer.verdict() == Verdict::Done && answer.revision > 0 {
+                prop_assert_eq!(restored.keys.is_durable_until_ttl(&name, answer.revision), is_durable_until_ttl);
+                prop_assert_eq!(restored.query(now, &name).value, vec![7; length.unwrap()]);
+            }
             prop_assert!(*restored.keys.usage() == *table.keys.usage());
         }
     }

@@ -10,9 +10,9 @@ use crate::message::{Get, Granted, Refusal, Write, Written, reply};
 use crate::{Effect, State, micros};
 
 /// Limit for the writes that may join a job.
-const FOLLOWERS_MAX: usize = 128;
+pub(super) const FOLLOWERS_MAX: usize = 128;
 /// A write with less time left would make the others late.
-const FOLLOWER_TIME_MIN: Duration = Duration::from_secs(4);
+pub(super) const FOLLOWER_TIME_MIN: Duration = Duration::from_secs(4);
 
 impl Leadership {
     /// Returns the request if it needs no job.
@@ -76,13 +76,17 @@ impl Leadership {
         Job {
             partition: self.partition,
             term: self.term,
+            change_count: self.change_counts.of(&key),
             key,
             task,
             value,
             must_load,
             structure,
+            is_value_outdated: false,
             times_out_at: request.times_out_at,
             parts: Vec::new(),
+            own_parts: 0,
+            next_updates: Vec::new(),
             seen: None,
             transaction: None,
             from: request.from,
@@ -124,8 +128,9 @@ impl Leadership {
     }
 
     /// After a refusal, the log may have another value than the home.
-    pub(super) fn drop_doubtful(&self, step: &mut Step, job: &Job, refusal: Refusal) {
-        if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|value| value.revision > 0) {
+    pub(super) fn drop_doubtful(&mut self, step: &mut Step, job: &Job, refusal: Refusal) {
+        self.change_counts.increment(&job.key);
+        if job.loses_value(refusal) || job.value.as_ref().is_some_and(|value| value.revision > 0) {
             step.values.remove(self.partition, &job.key);
         }
     }
@@ -144,7 +149,11 @@ impl Leadership {
         self.schedule(key, None);
     }
 
-    pub(super) fn store(&self, step: &mut Step, job: &Job, done: &Done) {
+    pub(super) fn store(&mut self, step: &mut Step, job: &Job, done: &Done) {
+        if done.change != Change::None {
+            self.change_counts.increment(&job.key);
+        }
+
         // Without a change, the job may still have built a structure from its encoded form.
         let is_rebuilt = job.structure.is_some()
             && step
@@ -206,7 +215,7 @@ impl Job {
     }
 
     /// Returns the followers that were not done.
-    fn answer_followers(&self, finished: &Finished, out: &mut Vec<Effect>) -> &[Request] {
+    pub(super) fn answer_followers(&self, finished: &Finished, out: &mut Vec<Effect>) -> &[Request] {
         for (at, request) in self.followers.iter().enumerate() {
             let result = match finished.as_ref().map(|done| done.shared.get(at)) {
                 Ok(Some(updated)) if request.is_update => reply::Result::Updated(updated.clone()),

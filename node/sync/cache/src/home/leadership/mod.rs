@@ -1,10 +1,12 @@
 //! The home of one partition in one term.
 
 mod bursts;
+mod changes;
 mod grants;
 mod handover;
 mod jobs;
 mod locks;
+mod sharing;
 mod transactions;
 mod waiters;
 mod writes;
@@ -23,6 +25,7 @@ use crate::job::{Done, Job};
 use crate::message::{Kind, Recall, Refusal, reply};
 use crate::shared_lease::SharedLeases;
 use crate::{Effect, LEASE_MAX, State, VERSION_BITS, reads};
+use changes::ChangeCounts;
 use handover::Handover;
 use locks::Locks;
 
@@ -43,6 +46,7 @@ pub(crate) struct Leadership {
     confirmed: Option<Duration>,
     confirming: bool,
     writes: u64,
+    change_counts: ChangeCounts,
     recalls: u64,
     directory: HashMap<String, Entry>,
     shared_leases: SharedLeases,
@@ -74,6 +78,7 @@ impl Leadership {
             confirmed: None,
             confirming: false,
             writes: 0,
+            change_counts: ChangeCounts::new(),
             recalls: 0,
             directory: HashMap::new(),
             shared_leases: SharedLeases::default(),

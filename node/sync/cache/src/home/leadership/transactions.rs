@@ -9,6 +9,8 @@
 //!
 //! An update of keys that nobody else uses skips the first two steps, because its job holds back other requests as a lock does.
 //!
+//! Updates that wait for the same durable key may [share](super::sharing) a job.
+//!
 //! A transaction's time runs from step 1. So those of a member that has crashed end together, whether they wait or not.
 
 use std::collections::BTreeSet;
@@ -18,6 +20,7 @@ use prost::Message as _;
 
 use super::Leadership;
 use super::locks::{LOCKED, Locks};
+use super::sharing::SharedJob;
 use crate::home::{Request, Step, answer, refuse};
 use crate::job::{Change, Done, Finished, Job, Task};
 use crate::message::{BurstStep, Refusal, Transaction, Write, reply};
@@ -27,7 +30,7 @@ pub(super) struct Claim {
     pub(super) keys: BTreeSet<String>,
     /// How many of the keys have an earlier claim.
     behind: usize,
-    /// None when all keys are locked.
+    /// None when all keys are locked, or while it follows the job of another transaction.
     pub(super) waiting: Option<(Request, Transaction)>,
     /// The locks end with the first update.
     pub(super) is_single_update: bool,
@@ -163,8 +166,11 @@ impl Leadership {
     }
 
     fn start_parts(&mut self, step: &mut Step, id: &str, request: &Request, transaction: Transaction) {
-        let mut parts = Vec::with_capacity(transaction.keys.len());
-        for key in transaction.keys {
+        let own_parts = transaction.keys.len();
+        let SharedJob { keys, requests, updates, .. } = self.take_followers(step, id, transaction.keys);
+
+        let mut parts = Vec::with_capacity(keys.len());
+        for key in keys {
             self.directory.entry(key.clone()).or_default().has_job = true;
             let seen = self.locks.get(id).and_then(|locks| locks.seen.get(&key)).cloned();
             parts.push(Job { seen, ..self.new_job(step, request, key, Task::Read) });
@@ -172,15 +178,29 @@ impl Leadership {
 
         let task = Task::Update(transaction.update.unwrap_or_default());
         let whole = self.new_job(step, request, String::new(), task);
-        step.out.push(Effect::Run(Box::new(Job { parts, transaction: Some(id.to_owned()), ..whole })));
+        let job = Job {
+            times_out_at: requests.iter().map(|next| next.times_out_at).fold(request.times_out_at, Ord::min),
+            parts,
+            own_parts,
+            next_updates: updates,
+            followers: requests,
+            transaction: Some(id.to_owned()),
+            ..whole
+        };
+        step.out.push(Effect::Run(Box::new(job)));
+    }
+
+    pub(super) fn is_single_update(&self, id: &str) -> bool {
+        let claim = self.locks.get(id).and_then(|locks| locks.claim.as_ref());
+        claim.is_some_and(|claim| claim.is_single_update)
     }
 
     /// All values change before any other request runs.
     pub(super) fn apply_parts(&mut self, step: &mut Step, job: &Job, finished: Finished, parts: Vec<Done>) {
         let id = job.transaction.as_deref().unwrap_or_default();
-        let claim = self.locks.get(id).and_then(|locks| locks.claim.as_ref());
-        let is_single_update = claim.is_some_and(|claim| claim.is_single_update);
+        let is_single_update = self.is_single_update(id);
 
+        let left = job.answer_followers(&finished, step.out).len();
         let result = match finished {
             Ok(whole) => {
                 let has_effect = parts.iter().any(|done| done.change != Change::None);
@@ -207,6 +227,7 @@ impl Leadership {
         for part in &job.parts {
             self.resume(step, &part.key);
         }
+        self.release_followers(step, job, left);
         if is_single_update {
             self.unlock(step, id);
         }

@@ -32,6 +32,7 @@ impl Leadership {
 
     fn write(&mut self, step: &mut Step, from: MemberId, id: u64, key: &str, write: Write) -> Written {
         self.writes += 1;
+        self.change_counts.increment(key);
         let version = self.version();
         if let Some(entry) = self.directory.get_mut(key) {
             entry.holders.clear();

@@ -7,9 +7,14 @@
 //! 3. `execute_together` holds memory for their replies, and sends them with [`attempt`].
 //! 4. `execute` combines the replies of the steps into the reply of the command.
 //!
+//! A command with several keys takes another way in steps 2 and 3 if it must be atomic, or would need many round trips:
+//! see [`reads`] and [`runs`].
+//!
 //! Until all members support [transactions](super::transaction), a batch also executes every MULTI. See [`locked`].
 
 mod locked;
+mod reads;
+mod runs;
 
 use std::collections::{HashMap, VecDeque};
 
@@ -163,6 +168,8 @@ impl<'a> Batch<'a> {
         let returns_to_a_key = self.is_transaction && !uses.is_sorted();
         let replies_by_key = if returns_to_a_key {
             self.execute_locked(&keys, &uses).await
+        } else if let Some(replies) = self.execute_as_whole(&keys).await {
+            replies
         } else {
             self.execute_in_order(&keys).await
         };
@@ -180,14 +187,39 @@ impl<'a> Batch<'a> {
         uses
     }
 
+    /// Executes a command with several keys as a whole, and returns the replies of each key. None if it must go key by key.
+    async fn execute_as_whole(&mut self, keys: &[KeySteps]) -> Option<Vec<Vec<Reply>>> {
+        if self.is_transaction || keys.len() < 2 {
+            return None;
+        }
+
+        let must_be_atomic = self.service.cache.has_one_partition();
+        if keys.iter().all(KeySteps::only_reads) {
+            let held = self.read_held(keys).await;
+            return if held.is_none() && must_be_atomic { self.read_at_homes(keys).await } else { held };
+        }
+
+        let deletes_many = keys.len() > KEYS_AT_ONCE && keys.iter().all(KeySteps::only_deletes);
+        if must_be_atomic || deletes_many { self.write_at_homes(keys).await } else { None }
+    }
+
     /// Returns the replies of each key. Only the writes of a single command take effect in any order.
     async fn execute_in_order(&mut self, keys: &[KeySteps]) -> Vec<Vec<Reply>> {
         let mut replies = Vec::with_capacity(keys.len());
+        let mut may_read_at_homes = !self.is_transaction;
         for chunk in keys.chunks(KEYS_AT_ONCE) {
             let reads_several_keys = chunk.len() > 1 && chunk.iter().all(KeySteps::only_reads);
             if reads_several_keys && self.failure.is_none() {
                 let names = chunk.iter().map(|key| key.name.as_str()).collect();
                 fetch_lines(self.service, names, self.memory.share).await;
+
+                if may_read_at_homes && self.lacks_many_lines(chunk) {
+                    may_read_at_homes = false;
+                    if let Some(rest) = self.read_at_homes(&keys[replies.len()..]).await {
+                        replies.extend(rest);
+                        break;
+                    }
+                }
             }
 
             let at_once = if self.is_transaction || reads_several_keys { 1 } else { KEYS_AT_ONCE };
@@ -274,6 +306,10 @@ impl<'a> Batch<'a> {
 impl KeySteps {
     fn only_reads(&self) -> bool {
         self.steps.iter().all(is_read)
+    }
+
+    fn only_deletes(&self) -> bool {
+        self.steps.iter().all(|step| step.is("del"))
     }
 
     fn work<'a>(&'a self, reply_bytes_max: usize, locked: Option<&'a LockedKeys>) -> Work<'a> {

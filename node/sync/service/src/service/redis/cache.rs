@@ -22,7 +22,7 @@ use quartet_redis::operation::{Simple, Slot};
 use quartet_redis::program::{Oversize, Program};
 use quartet_redis::{List, REPLY_BYTES_MAX, Reply};
 
-use super::unix_ms;
+use super::{burst, unix_ms};
 use crate::service::Service;
 use crate::service::cache::{Access, LockedKeys, Request};
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
@@ -84,7 +84,8 @@ pub(super) async fn attempt(
 }
 
 impl Work<'_> {
-    /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a line. All else is a program.
+    /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a line. All else is a program,
+    /// and so is a `SET` that makes its key durable for lack of a TTL.
     fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
         if let Some(locked) = self.locked {
             return locked.update(self.program(may_fill));
@@ -93,6 +94,9 @@ impl Work<'_> {
         let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
         let is_one_step = self.steps.len() == 1;
         match self.steps.first().and_then(|step| step.simple(now_ms)) {
+            Some(Simple::Set { ttl_ms: None, .. }) if service.cache.is_durable_without_ttl(self.name) => {
+                Access::Update(self.program(may_fill))
+            }
             Some(Simple::Set { value, ttl_ms }) if is_one_step => write(Some(value), ttl_ms),
             Some(Simple::Delete) if is_one_step => write(None, None),
             Some(Simple::Read) if self.steps[1..].iter().all(is_read) && self.is_worth_a_line(service) => {
@@ -165,6 +169,10 @@ impl Work<'_> {
                 let attempt = decode_answer(answer)?;
                 if let Attempt::Done(replies) = &attempt {
                     service.metrics.keys_read_at_home(self.steps, replies);
+                    if matches!((self.steps, &replies[..]), ([step], [Reply::Status(_)]) if burst::is_plain(step))
+                    {
+                        service.metrics.cache_written();
+                    }
                 }
                 Ok(attempt)
             }

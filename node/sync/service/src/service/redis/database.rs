@@ -18,6 +18,8 @@ use crate::service::Service;
 
 /// A reply has the keys of one more partition only while it has fewer than this.
 const SCANNED_KEYS: usize = 256;
+/// A deletion has a small reply, so many can be on their way.
+const DELETIONS_AT_ONCE: usize = 512;
 /// The names of one page of `SCAN` or `FLUSHDB`.
 pub(super) const PAGE_BYTES: usize = 4 << 20;
 
@@ -157,7 +159,7 @@ pub(super) async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Re
             }
         });
         deletions
-            .buffer_unordered(KEYS_AT_ONCE)
+            .buffer_unordered(DELETIONS_AT_ONCE)
             .boxed()
             .try_collect::<()>()
             .await

@@ -11,7 +11,8 @@ pub(super) struct Memory<'a> {
     pub(super) share: &'a mut Share,
     /// The part of the share that is not for replies.
     request_bytes: usize,
-    reply_bytes: usize,
+    /// The size of the replies that are [kept](Self::keep).
+    pub(super) reply_bytes: usize,
     /// Each step carries its script, which its request may not have.
     pub(super) script_bytes: usize,
     /// Other steps and values that the request does not have.

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use prost::Message as _;
 use quartet_cache::message::Transaction;
 use quartet_cache::{Failure, Outcome};
@@ -16,6 +17,20 @@ use quartet_redis::run::{Action, Mode, Report, Run};
 use super::cache::unavailable;
 use super::pipeline::{Class, Group};
 use crate::service::Service;
+
+/// The size of the replies that a run gets memory for at once, if the member has plenty.
+pub(super) const RUN_REPLY_BYTES_MAX: usize = 256 << 10;
+/// A run must fit a frame between members.
+const RUN_BYTES_MAX: usize = 15 << 20;
+
+/// Encodes a run, unless it is too large together with the names of its keys.
+pub(super) fn encode_within_limit(run: &Run, names: &[String]) -> Result<Bytes, Reply> {
+    let encoded = run.encode_to_vec();
+    if encoded.len() + names.iter().map(String::len).sum::<usize>() > RUN_BYTES_MAX {
+        return Err(Reply::error("a transaction may send at most 15 MiB to one partition"));
+    }
+    Ok(encoded.into())
+}
 
 /// The partition and the number of the first groups that can travel as one run. None if the first one is faster alone.
 pub(super) fn at_start(service: &Service, groups: &[Group]) -> Option<(u32, usize)> {

@@ -51,6 +51,8 @@ pub(super) struct Draft {
     pub(super) declared: Option<Durability>,
     /// A script has created the key after reading that it was missing.
     pub(super) is_conditional: bool,
+    /// The job comes from Redis, and its key is [durable without a TTL](Runtime::is_durable_without_ttl).
+    is_durable_without_ttl: bool,
 }
 
 impl Whole {
@@ -66,12 +68,20 @@ impl Runtime {
         let began = clock::now();
         let declared = self.0.declared.durability(&job.key);
         let mut slot = self.new_slot(job.partition, before.as_ref(), began);
+        if let Some(Whole { value: Value { revision: revision @ 1.., .. }, .. }) = &before
+            && declared.is_none()
+            && let Some(keys) = self.0.log.keys(job.partition)
+        {
+            slot.is_durable_until_ttl = keys.is_durable_until_ttl(&job.key, *revision);
+        }
 
         // The empty update of `Runtime::convert` counts as a change if the key is not stored as it is declared.
         let contradicts_key = |durability: Durability| (durability == Durability::Durable) != slot.is_durable;
         let is_misplaced = before.is_some() && declared.is_some_and(contradicts_key);
         slot.is_changed = is_misplaced && job.task == Task::Update(Bytes::new());
 
+        // HTTP and the cache of scripts send plain writes.
+        let is_plain_write = matches!(job.task, Task::Write { .. });
         let draft = Draft {
             before,
             bytes_before: slot.value_bytes(),
@@ -81,6 +91,7 @@ impl Runtime {
             began,
             declared,
             is_conditional: false,
+            is_durable_without_ttl: !is_plain_write && self.is_durable_without_ttl(&job.key),
         };
         draft.write(&job.task)
     }
@@ -147,8 +158,36 @@ impl Draft {
     }
 
     pub(super) fn becomes_durable(&self) -> bool {
-        let is_conditional = self.slot.becomes_durable || self.is_conditional;
-        self.declared.map_or(is_conditional, |declared| declared == Durability::Durable)
+        match self.declared {
+            Some(declared) => declared == Durability::Durable,
+            None => self.is_written_like_lock() || self.lacks_ttl(),
+        }
+    }
+
+    fn is_written_like_lock(&self) -> bool {
+        self.slot.becomes_durable || self.is_conditional
+    }
+
+    /// Whether the key must be durable because the job leaves it without a TTL. Such a key never stays in memory instead.
+    pub(super) fn lacks_ttl(&self) -> bool {
+        self.is_durable_without_ttl && self.slot.value.is_some() && self.slot.ttl_ms.is_none()
+    }
+
+    /// Whether a key that [needs the log](Self::needs_log) has no other reason for that than a missing TTL.
+    fn is_durable_until_ttl(&self) -> bool {
+        let had_no_other_reason = self.revision() == 0 || self.slot.is_durable_until_ttl;
+        had_no_other_reason && self.declared.is_none() && !self.is_written_like_lock()
+    }
+
+    /// Whether a key that [needs the log](Self::needs_log) is evictable from now on.
+    pub(super) fn leaves_log(&self) -> bool {
+        self.declared == Some(Durability::Evictable)
+            || (self.is_durable_until_ttl() && self.slot.ttl_ms.is_some())
+    }
+
+    /// See [`Job::is_value_outdated`].
+    pub(super) fn outdates_evictable_value(&self) -> bool {
+        self.revision() == 0 && self.slot.is_overwritten && self.lacks_ttl()
     }
 
     /// Whether it changes a durable key, or makes a key durable.
@@ -160,8 +199,18 @@ impl Draft {
 
     /// Whether it is a new, undeclared key that resembles cached data. In a full room, it is evictable.
     pub(super) fn is_new_data(&self, name: &str) -> bool {
-        let resembles_data = is_large_data(name, self.slot.judged_value()) || !self.slot.becomes_durable;
-        self.revision() == 0 && self.declared.is_none() && resembles_data
+        self.revision() == 0 && self.declared.is_none() && self.resembles_data(name) && !self.lacks_ttl()
+    }
+
+    /// Whether it [lacks a TTL](Self::lacks_ttl) and cannot be a lock. It must then leave room for locks.
+    pub(super) fn is_data_without_ttl(&self, name: &str) -> bool {
+        let is_data =
+            if self.revision() == 0 { self.resembles_data(name) } else { self.is_durable_until_ttl() };
+        is_data && self.lacks_ttl()
+    }
+
+    fn resembles_data(&self, name: &str) -> bool {
+        !self.slot.becomes_durable || is_large_data(name, self.slot.judged_value())
     }
 
     /// What the log needs for this change. With an edit, the put has no value.
@@ -171,6 +220,7 @@ impl Draft {
             value: if edit.is_some() { None } else { self.slot.stored_value().map(Vec::from) },
             ttl_ms: self.slot.ttl_ms.map(i64::unsigned_abs),
             keeps_ttl: !self.slot.is_ttl_changed && self.revision() > 0,
+            is_durable_until_ttl: self.is_durable_until_ttl(),
             ..self.removal(name)
         };
         (put, edit)

@@ -5,6 +5,7 @@
 //! | the key | in a full room |
 //! |---|---|
 //! | new, undeclared, not renamed, and resembles cached data | stays in memory, as an evictable key |
+//! | the same, but it has no TTL and the cluster has one partition | may use a part of the reserve, and is refused beyond that |
 //! | any other | may use the reserve, and is refused beyond that |
 //!
 //! [`super::runs`] makes this decision for several keys together.
@@ -23,11 +24,17 @@ use super::log::ENTRY_BYTES_MAX;
 use super::{Runtime, clock};
 
 impl Runtime {
+    /// Whether the key is durable when a Redis command leaves it without a TTL. With several partitions, that would cost a
+    /// pipeline one sync for almost each write.
+    pub(in crate::service) fn is_durable_without_ttl(&self, name: &str) -> bool {
+        self.has_one_partition() && self.0.declared.durability(name).is_none()
+    }
+
     /// Whether the program comes from [`Self::filled`], and the key still has the value of that fill and still lacks room.
     pub(super) fn must_demote(&self, job: &Job, program: &Program, draft: &Draft) -> bool {
         let filled = program.demote.as_ref().and_then(|demote| demote.filled.as_deref());
         let value = draft.slot.judged_value();
-        filled == Some(value) && self.is_excess_fill(job.partition, &job.key, value)
+        filled == Some(value) && !draft.lacks_ttl() && self.is_excess_fill(job.partition, &job.key, value)
     }
 
     /// Ends a draft that [needs the log](Draft::needs_log), by the table above.
@@ -58,10 +65,8 @@ impl Runtime {
             return self.keep_in_memory(job, draft).await;
         }
 
-        // Existing keys can still grow a little when new ones are refused. A fill needs its room only for a moment.
-        let value = draft.slot.judged_value();
-        let is_preferred = !is_new || (program.may_fill && !is_short(value));
-        let bytes_max = self.bytes_with_reserve(job.partition, &job.key, value, is_preferred);
+        let is_fill = program.may_fill && !is_short(draft.slot.judged_value());
+        let bytes_max = self.bytes_max_for(job.partition, &job.key, &draft, is_fill);
 
         if let Some(joined) = self.with_followers(job, program, &draft, bytes_max).await {
             match self.commit(job, joined, bytes_max).await {

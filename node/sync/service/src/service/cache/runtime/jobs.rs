@@ -9,7 +9,6 @@ use prost::Message as _;
 use quartet_cache::Cache;
 use quartet_cache::job::{Job, Task};
 use quartet_cache::message::Refusal;
-use quartet_redis::declared::Durability;
 use quartet_redis::program::Program;
 
 use super::computing::{SCRIPT_TIME, is_quick};
@@ -36,7 +35,7 @@ impl Runtime {
             draft => {
                 let this = self.clone();
                 tokio::spawn(async move {
-                    let ended = this.run(&job, program, draft).await;
+                    let ended = this.run(&mut job, program, draft).await;
                     this.step(|cache, _| finish(cache, &mut job, ended));
                 });
             }
@@ -54,7 +53,7 @@ impl Runtime {
     }
 
     /// The part of a job that may wait. `draft`: the result of the program, if it has already run.
-    async fn run(&self, job: &Job, program: Program, draft: Option<Draft>) -> Result<Ended, Refusal> {
+    async fn run(&self, job: &mut Job, program: Program, draft: Option<Draft>) -> Result<Ended, Refusal> {
         let draft = match draft {
             Some(draft) => draft,
             None => self.load_and_run(job, program.clone()).await?,
@@ -63,11 +62,12 @@ impl Runtime {
             return Err(Refusal::Late);
         }
 
+        job.is_value_outdated = draft.outdates_evictable_value();
         if self.must_demote(job, &program, &draft) {
             self.keep_in_memory(job, draft).await
         } else if !draft.needs_log() {
             Ok(draft.in_memory())
-        } else if draft.declared == Some(Durability::Evictable) {
+        } else if draft.leaves_log() {
             self.keep_in_memory(job, draft).await
         } else {
             self.make_durable(job, &program, draft).await

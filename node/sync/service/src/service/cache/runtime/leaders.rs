@@ -107,7 +107,7 @@ impl Runtime {
         self.step(|cache, now| {
             for group in report.groups.iter().filter(|group| group.role == Role::Leader) {
                 let (partition, term) = (u32::from(group.group.0), group.term.0);
-                cache.set_fair_share(report.groups.len().div_ceil(group.configuration.voters.len().max(1)));
+                cache.set_cluster_size(report.groups.len(), group.configuration.voters.len());
                 cache.inherit(now, partition, term, group.previous_term.0, connected.clone());
                 // If the members have never changed, all members that may hold lines of earlier homes are known. When all
                 // of them respond, the new home does not have to wait for old leases to expire.

@@ -3,6 +3,8 @@
 //! Within the room, all keys are treated alike. The reserve is for keys that must not become evictable: as much again
 //! for other prefixes than the one that has filled the room, and a last part by the guessed
 //! [purpose](quartet_redis::purpose) of a key. The home decides all this, so members need not agree.
+//!
+//! Data that is durable for lack of a TTL gets less of the reserve, so that locks find room when it has filled its part.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +18,7 @@ use quartet_redis::program::{Demote, Program};
 use quartet_redis::purpose::is_short;
 use quartet_replica::GroupId;
 
+use super::draft::Draft;
 use super::{Runtime, clock};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -59,14 +62,25 @@ impl Runtime {
         self.of_partition(capacity.min(self.0.limits.bytes_max as u64) / 2)
     }
 
-    /// The limit of the partition for a key that may use the reserve. A key that `is_preferred` gets a little more.
-    pub(super) fn bytes_with_reserve(
-        &self,
-        partition: u32,
-        name: &str,
-        value: &[u8],
-        is_preferred: bool,
-    ) -> u64 {
+    /// The limit of the partition, with the part of the reserve that this key may use.
+    pub(super) fn bytes_max_for(&self, partition: u32, name: &str, draft: &Draft, is_fill: bool) -> u64 {
+        let value = draft.slot.judged_value();
+        // Existing keys can still grow a little when new ones are refused.
+        let exists = draft.revision() > 0;
+
+        if draft.is_data_without_ttl(name) {
+            let room = self.room_bytes();
+            return self.with_usage(partition, |usage| {
+                let of_others = usage.bytes_of_others(name, value);
+                // Sessions and rate limits get their TTL with the next command, so their prefix always has few keys here.
+                let has_small_prefix = usage.bytes - of_others < room / 32;
+                let sixteenths = if exists { 2 } else { u64::from(has_small_prefix) };
+                room + of_others.min(room / 2) + room / 16 * sixteenths
+            });
+        }
+
+        // A fill with a TTL needs its room only for a moment.
+        let is_preferred = exists || (is_fill && !draft.lacks_ttl());
         let half = self.of_partition(self.0.limits.bytes_max as u64 / 2);
         self.with_usage(partition, |usage| {
             let rank = usage.rank(name, value).max(is_preferred.into());
@@ -126,7 +140,8 @@ impl Runtime {
                  Otherwise add it to cache.durableKeys, and"
             ),
         };
-        Some(format!("{DURABLE_KEYS_FULL} {advice} increase cache.maxBytes."))
+        let rule = if self.has_one_partition() { " Redis keys without a TTL are durable." } else { "" };
+        Some(format!("{DURABLE_KEYS_FULL}{rule} {advice} increase cache.maxBytes."))
     }
 
     /// The keys that use most of the room, if a partition that this member leads is full or almost full.
@@ -134,8 +149,10 @@ impl Runtime {
         let last = *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = last.filter(|(_, at)| clock::now() < *at + WARN_FOR).map(|(partition, _)| partition);
         let led = (0..self.0.shell.groups()?).filter(|group| self.0.shell.leads(GroupId(*group)));
-        let full =
-            led.map(u32::from).find(|partition| self.used_bytes(*partition) > self.room_bytes() / 10 * 9);
+        // A cache without TTLs fills the room of a single partition by itself, so its user needs more time.
+        let percent = if self.has_one_partition() { 75 } else { 90 };
+        let warning_bytes = self.room_bytes() / 100 * percent;
+        let full = led.map(u32::from).find(|partition| self.used_bytes(*partition) > warning_bytes);
         Some(self.0.log.keys(full.or(recent)?)?.largest_pattern())
     }
 }

@@ -5,79 +5,75 @@
 //!
 //! The run of a pipeline takes effect only if the room without its reserve is enough for each of its commands. So each has
 //! the result that it would have alone.
+//!
+//! Runs that wait for the same durable key may share the entry: see [`sharing`].
 
+mod drafted;
+mod sharing;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use prost::Message as _;
 use quartet_cache::job::{DoneParts, Job, Task, Value};
 use quartet_cache::message::Refusal;
 use quartet_redis::List;
-use quartet_redis::collection::Edit;
 use quartet_redis::declared::Durability;
-use quartet_redis::durable::{Probe, Put, counted_bytes};
+use quartet_redis::durable::Probe;
 use quartet_redis::run::{KeyState, Mode, Report, Run, Stop};
 
 use super::computing::{QUICK_ARGUMENTS_MAX, QUICK_COLLECTION_BYTES_MAX, QUICK_STEPS_MAX, SCRIPT_TIME};
 use super::draft::{Draft, Ended, Whole};
 use super::log::ENTRY_BYTES_MAX;
 use super::{Runtime, clock};
+use drafted::{Drafted, Place, conclude, move_to, total_growth};
 
-/// What a key takes in an entry, besides its name and value.
-const PUT_BYTES: usize = 64;
 const LOADS_AT_ONCE: usize = 256;
 
-/// One key after the commands of a run.
-struct Drafted<'a> {
-    name: &'a str,
-    draft: Draft,
-    place: Place,
-    /// The most that it takes in an entry of the log. A trial stands for several runs.
-    entry_bytes: usize,
-    /// The most by which it has made the durable keys grow, after any command of a pipeline.
-    peak_growth: u64,
-}
-
-/// Where the new value of a key goes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Memory,
-    Log,
-    /// Into the log if the room is enough without its reserve, and otherwise into memory.
-    LogIfRoom,
-    /// Into memory, and the log loses the key.
-    OutOfLog,
+/// What the job of a run leaves behind.
+struct Ran {
+    report: Report,
+    /// One for each part of the job.
+    ended: Vec<Ended>,
+    /// See [`DoneParts::shared`].
+    shared: Vec<Bytes>,
 }
 
 impl Runtime {
     pub(super) fn start_run(&self, mut job: Box<Job>) {
         let this = self.clone();
         tokio::spawn(async move {
-            let finished = this.run_parts(&job).await.map(|(report, ended)| {
+            let finished = this.run_parts(&mut job).await.map(|Ran { report, ended, shared }| {
                 let mut parts = Vec::with_capacity(ended.len());
                 for (part, Ended { done, structure }) in job.parts.iter_mut().zip(ended) {
                     part.structure = structure;
                     parts.push(done);
                 }
-                DoneParts { parts, answer: report.encode_to_vec().into() }
+                DoneParts { parts, answer: report.encode_to_vec().into(), shared }
             });
             this.step(|cache, now| cache.finish_parts(now, &job, finished));
         });
     }
 
-    async fn run_parts(&self, job: &Job) -> Result<(Report, Vec<Ended>), Refusal> {
+    async fn run_parts(&self, job: &mut Job) -> Result<Ran, Refusal> {
         let Task::Update(encoded) = &job.task else { return Err(Refusal::Late) };
         let run = Run::decode(encoded.clone()).map_err(|_| Refusal::Late)?;
         let mode = run.mode();
 
-        let drafts = self.load_drafts(&job.parts).await?;
+        let mut drafts = self.load_drafts(&job.parts).await?;
+        let of_followers = drafts.split_off(job.own_parts);
+        let stamp = Some(stamp(job, &drafts));
         let (replies, states) = match self.execute(job, run, &drafts).await {
             Ok(executed) => executed,
-            Err(stop) => return Ok((report(stop)?, drafts.into_iter().map(Draft::discarded).collect())),
+            Err(stop) => {
+                return Ok(Ran::without_effect(report(stop)?, drafts.into_iter().chain(of_followers)));
+            }
         };
 
-        let keys = job.parts.iter().zip(drafts).zip(states);
-        let keys: Vec<_> = keys.map(|((part, draft), state)| Drafted::new(&part.key, draft, state)).collect();
+        let keys: Vec<_> =
+            drafts.into_iter().zip(states).map(|(draft, state)| Drafted::new(draft, state)).collect();
         let report = if keys.iter().map(|key| key.entry_bytes).sum::<usize>() > ENTRY_BYTES_MAX {
             let error = "ERR a transaction may change durable keys of at most 12 MiB in one partition";
             Report { error: Some(error.into()), ..Report::default() }
@@ -86,9 +82,37 @@ impl Runtime {
         } else if mode == Mode::Pipeline && !self.fits_each_command(job.partition, &keys) {
             Report { is_full: true, ..Report::default() }
         } else {
-            return Ok((Report { replies, ..Report::default() }, self.commit_all(job, keys, mode).await?));
+            // The commands of a refused pipeline are sent again, one by one.
+            if mode == Mode::Checked {
+                for (part, key) in job.parts.iter_mut().zip(&keys) {
+                    part.is_value_outdated = key.draft.outdates_evictable_value();
+                }
+            }
+            let (ended, shared) = self.commit_with_followers(job, keys, of_followers, mode).await?;
+            return Ok(Ran { report: Report { replies, stamp, ..Report::default() }, ended, shared });
         };
-        Ok((report, keys.into_iter().map(|key| key.draft.discarded()).collect()))
+        Ok(Ran::without_effect(report, keys.into_iter().map(|key| key.draft).chain(of_followers)))
+    }
+
+    /// Returns the end of each part, and the answers of the followers that have shared the entry.
+    async fn commit_with_followers(
+        &self,
+        job: &Job,
+        keys: Vec<Drafted>,
+        of_followers: Vec<Draft>,
+        mode: Mode,
+    ) -> Result<(Vec<Ended>, Vec<Bytes>), Refusal> {
+        if let Some((all_keys, answers)) = self.with_next_runs(job, &keys, &of_followers) {
+            match self.commit_within_room(job, all_keys).await {
+                // The first run may fit alone.
+                Err(Refusal::Full) => {}
+                ended => return Ok((ended?, answers)),
+            }
+        }
+
+        let mut ended = self.commit_all(job, keys, mode).await?;
+        ended.extend(of_followers.into_iter().map(Draft::discarded));
+        Ok((ended, Vec::new()))
     }
 
     async fn load_drafts(&self, parts: &[Job]) -> Result<Vec<Draft>, Refusal> {
@@ -119,34 +143,18 @@ impl Runtime {
     }
 
     async fn execute(&self, job: &Job, run: Run, drafts: &[Draft]) -> Result<(List, Vec<KeyState>), Stop> {
-        let mut states = Vec::with_capacity(drafts.len());
-        for (part, draft) in job.parts.iter().zip(drafts) {
-            let mut slot = draft.slot.clone();
-            slot.is_durable |= draft.declared == Some(Durability::Durable);
-            states.push(KeyState { name: part.key.clone(), slot, ..KeyState::default() });
-        }
+        let states = job.parts.iter().zip(drafts).map(|(part, draft)| first_state(&part.key, draft));
+        let mut states: Vec<_> = states.collect();
+        let is_quick = is_quick(&run, &states);
 
-        let largest = drafts.iter().map(|draft| draft.slot.value_bytes()).max().unwrap_or(0);
-        let steps = run.actions.len();
-        let has_script = run.has_script();
-        let arguments: usize = run.actions.iter().map(|action| action.step.arguments.len()).sum();
-        let is_quick = steps <= QUICK_STEPS_MAX
-            && arguments <= QUICK_ARGUMENTS_MAX
-            && steps * largest <= QUICK_COLLECTION_BYTES_MAX;
-
-        let margin = if has_script { SCRIPT_TIME } else { Duration::ZERO };
+        let margin = if run.has_script() { SCRIPT_TIME } else { Duration::ZERO };
         let deadline = Instant::now() + job.times_out_at.saturating_sub(clock::now() + margin);
-        let is_pipeline = matches!(run.mode(), Mode::Pipeline | Mode::Burst);
-        let work = move || {
-            for state in &mut states {
-                state.slot.build_structure();
-            }
-            run.execute(&mut states, deadline).map(|replies| (replies, states))
-        };
+        let is_bounded = matches!(run.mode(), Mode::Pipeline | Mode::Burst) || run.is_plain();
+        let work = move || run.execute(&mut states, deadline).map(|replies| (replies, states));
 
-        if is_quick && !has_script {
+        if is_quick {
             work()
-        } else if is_pipeline {
+        } else if is_bounded {
             // It does not wait for the scripts of other clients.
             tokio::task::spawn_blocking(work).await.map_err(|_| Stop::Late)?
         } else {
@@ -154,39 +162,44 @@ impl Runtime {
         }
     }
 
-    fn fits_each_command(&self, partition: u32, keys: &[Drafted<'_>]) -> bool {
-        let growth: u64 = keys.iter().map(|key| key.peak_growth).sum();
+    fn fits_each_command(&self, partition: u32, keys: &[Drafted]) -> bool {
+        self.has_room(partition, keys.iter().map(|key| key.peak_growth).sum())
+    }
+
+    fn has_room(&self, partition: u32, growth: u64) -> bool {
         growth == 0 || self.used_bytes(partition) + growth <= self.room_bytes()
     }
 
     /// Reports whether the keys would fit. It reserves nothing, so transactions that pass together may exceed the room.
-    async fn try_room(&self, partition: u32, keys: &[Drafted<'_>]) -> Result<Report, Refusal> {
+    async fn try_room(&self, partition: u32, keys: &[Drafted]) -> Result<Report, Refusal> {
         let growth_bytes = total_growth(keys);
         if growth_bytes <= 0 {
             return Ok(Report { growth_bytes, ..Report::default() });
         }
 
         let is_backlog = self.with_usage(partition, |usage| {
-            keys.iter().any(|key| key.growth() > 0 && usage.rank(key.name, key.value()) == 0)
+            keys.iter().any(|key| key.growth() > 0 && usage.rank(&key.name, key.value()) == 0)
         });
         let fits = self.fits(partition, keys, self.limit(partition, keys))
             && self.0.log.has_capacity(partition, Probe { is_backlog }).await?;
         Ok(Report { growth_bytes, is_full: !fits, ..Report::default() })
     }
 
-    async fn commit_all(
-        &self,
-        job: &Job,
-        mut keys: Vec<Drafted<'_>>,
-        mode: Mode,
-    ) -> Result<Vec<Ended>, Refusal> {
-        let optional: Vec<_> = (0..keys.len()).filter(|at| keys[*at].place == Place::LogIfRoom).collect();
+    /// Uses no reserve, and makes no key evictable for lack of room.
+    async fn commit_within_room(&self, job: &Job, mut keys: Vec<Drafted>) -> Result<Vec<Ended>, Refusal> {
+        for key in keys.iter_mut().filter(|key| key.place == Place::LogIfRoom) {
+            key.place = Place::Log;
+        }
+        let stored = self.put_all(job, &keys, Some(self.room_bytes())).await?;
+        Ok(conclude(keys, stored))
+    }
+
+    async fn commit_all(&self, job: &Job, mut keys: Vec<Drafted>, mode: Mode) -> Result<Vec<Ended>, Refusal> {
         if mode == Mode::Pipeline {
-            move_to(&mut keys, &optional, Place::Log);
-            let stored = self.put_all(job, &keys, Some(self.room_bytes())).await?;
-            return Ok(conclude(keys, stored));
+            return self.commit_within_room(job, keys).await;
         }
 
+        let optional: Vec<_> = (0..keys.len()).filter(|at| keys[*at].place == Place::LogIfRoom).collect();
         if !optional.is_empty() {
             move_to(&mut keys, &optional, Place::Log);
             if self.fits(job.partition, &keys, self.room_bytes()) {
@@ -209,7 +222,7 @@ impl Runtime {
     async fn put_all(
         &self,
         job: &Job,
-        keys: &[Drafted<'_>],
+        keys: &[Drafted],
         bytes_max: Option<u64>,
     ) -> Result<Vec<Option<Whole>>, Refusal> {
         if clock::now() >= job.times_out_at {
@@ -220,16 +233,14 @@ impl Runtime {
     }
 
     /// The lowest limit of the keys that grow, so that none gets the reserve of another one.
-    fn limit(&self, partition: u32, keys: &[Drafted<'_>]) -> u64 {
+    fn limit(&self, partition: u32, keys: &[Drafted]) -> u64 {
         let growing = keys.iter().filter(|key| key.growth() > 0);
-        let limit = |key: &Drafted<'_>| {
-            self.bytes_with_reserve(partition, key.name, key.value(), key.draft.revision() > 0)
-        };
+        let limit = |key: &Drafted| self.bytes_max_for(partition, &key.name, &key.draft, false);
         growing.map(limit).min().unwrap_or(0)
     }
 
     /// The member warns if the keys exceed the room, even if they fit its reserve.
-    fn fits(&self, partition: u32, keys: &[Drafted<'_>], bytes_max: u64) -> bool {
+    fn fits(&self, partition: u32, keys: &[Drafted], bytes_max: u64) -> bool {
         let Ok(growth @ 1..) = u64::try_from(total_growth(keys)) else { return true };
         let bytes = self.used_bytes(partition) + growth;
         if bytes > self.room_bytes() {
@@ -239,53 +250,46 @@ impl Runtime {
     }
 }
 
-impl<'a> Drafted<'a> {
-    fn new(name: &'a str, mut draft: Draft, state: KeyState) -> Self {
-        draft.slot = state.slot;
-        draft.is_conditional = state.is_conditional;
-
-        let is_evictable = draft.declared == Some(Durability::Evictable);
-        let is_replaced = state.was_deleted && draft.slot.value.is_some() && !draft.becomes_durable();
-        let place = if !draft.needs_log() {
-            Place::Memory
-        } else if is_evictable || is_replaced {
-            Place::OutOfLog
-        } else if !state.is_never_data && draft.is_new_data(name) {
-            Place::LogIfRoom
-        } else {
-            Place::Log
-        };
-
-        let may_be_logged = draft.slot.is_changed && (draft.revision() > 0 || draft.becomes_durable());
-        let entry_bytes = if may_be_logged { name.len() + state.logged_bytes_max + PUT_BYTES } else { 0 };
-        let peak =
-            state.durable_bytes_max.filter(|_| !is_evictable).map_or(0, |bytes| counted_bytes(name, bytes));
-        let peak_growth = peak.saturating_sub(draft.counted_before(name));
-        Self { name, draft, place, entry_bytes, peak_growth }
+impl Ran {
+    fn without_effect(report: Report, drafts: impl Iterator<Item = Draft>) -> Self {
+        Self { report, ended: drafts.map(Draft::discarded).collect(), shared: Vec::new() }
     }
+}
 
-    fn value(&self) -> &[u8] {
-        self.draft.slot.judged_value()
+/// The key before the commands of a run.
+fn first_state(name: &str, draft: &Draft) -> KeyState {
+    let mut slot = draft.slot.clone();
+    if draft.declared == Some(Durability::Durable) {
+        slot.is_durable = true;
+        slot.is_durable_until_ttl = false;
     }
+    KeyState { name: name.to_owned(), slot, ..KeyState::default() }
+}
 
-    fn put(&self) -> Option<(Put, Option<Edit>)> {
-        match self.place {
-            Place::Log => Some(self.draft.put(self.name)),
-            Place::OutOfLog => Some((self.draft.removal(self.name), None)),
-            Place::Memory | Place::LogIfRoom => None,
-        }
-    }
+/// Whether the run may take its time on a thread that serves connections.
+fn is_quick(run: &Run, keys: &[KeyState]) -> bool {
+    // A rename copies a whole collection.
+    let touches_few = || run.actions.iter().all(|action| action.keys.len() == 1 && action.step.touches_few());
+    let skips_structures = keys.iter().any(|key| key.slot.large.is_some()) && touches_few();
+    let touched = keys.iter().filter(|key| key.slot.large.is_none() || !skips_structures);
+    let largest = touched.map(|key| key.slot.value_bytes()).max().unwrap_or(0);
 
-    /// By how many bytes the durable keys grow.
-    fn growth(&self) -> i64 {
-        let slot = &self.draft.slot;
-        let after = match self.place {
-            Place::Log if slot.value.is_some() => counted_bytes(self.name, slot.value_bytes()),
-            Place::Log | Place::OutOfLog => 0,
-            Place::Memory | Place::LogIfRoom => return 0,
-        };
-        after.cast_signed() - self.draft.counted_before(self.name).cast_signed()
+    let steps = run.actions.len();
+    let arguments: usize = run.actions.iter().map(|action| action.step.arguments.len()).sum();
+    steps <= QUICK_STEPS_MAX
+        && arguments <= QUICK_ARGUMENTS_MAX
+        && steps * largest <= QUICK_COLLECTION_BYTES_MAX
+        && !run.has_script()
+}
+
+/// See [`Report::stamp`]. An expiry or an eviction is no write, but the key is missing after it.
+fn stamp(job: &Job, drafts: &[Draft]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    job.term.hash(&mut hasher);
+    for (part, draft) in job.parts.iter().zip(drafts) {
+        (part.change_count, draft.slot.value.is_some()).hash(&mut hasher);
     }
+    hasher.finish()
 }
 
 /// For a run without effect.
@@ -295,28 +299,4 @@ fn report(stop: Stop) -> Result<Report, Refusal> {
         Stop::Oversize(oversize_bytes) => Ok(Report { oversize_bytes, ..Report::default() }),
         Stop::Invalid(error) => Ok(Report { error: Some(error), ..Report::default() }),
     }
-}
-
-fn move_to(keys: &mut [Drafted<'_>], positions: &[usize], place: Place) {
-    for at in positions {
-        keys[*at].place = place;
-    }
-}
-
-fn total_growth(keys: &[Drafted<'_>]) -> i64 {
-    keys.iter().map(Drafted::growth).sum()
-}
-
-/// `stored`: the log's answer to each put.
-fn conclude(keys: Vec<Drafted<'_>>, stored: Vec<Option<Whole>>) -> Vec<Ended> {
-    let mut stored = stored.into_iter();
-    let done = |Drafted { draft, place, .. }| match place {
-        Place::Log => draft.committed(stored.next().flatten()),
-        Place::OutOfLog => {
-            stored.next();
-            draft.removed_from_log()
-        }
-        Place::Memory | Place::LogIfRoom => draft.in_memory(),
-    };
-    keys.into_iter().map(done).collect()
 }

@@ -87,11 +87,11 @@ fn run_followers(
     (!draft.shared.is_empty()).then_some(draft)
 }
 
-/// A deletion may end the key's durability, and a value that lacks room must get its own `OOM`.
+/// A deletion or a TTL may end the key's durability, and a value that lacks room must get its own `OOM`.
 fn may_share_entry(draft: &Draft, value_bytes_max: usize) -> bool {
     let slot = &draft.slot;
     let is_small_edit = slot.edit.as_ref().is_some_and(|edit| edit.bytes() <= EDIT_BYTES_MAX);
     let is_small = is_small_edit || slot.value_bytes() <= LOCK_BYTES_MAX;
 
-    slot.value.is_some() && is_small && slot.value_bytes() <= value_bytes_max
+    slot.value.is_some() && !draft.leaves_log() && is_small && slot.value_bytes() <= value_bytes_max
 }

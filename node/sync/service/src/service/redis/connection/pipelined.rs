@@ -19,7 +19,6 @@ use crate::service::transit::SMALL_BYTES;
 const FETCHED_KEYS: [usize; 2] = [256, 64];
 /// The memory that a group of a run needs at its home.
 const RUN_GROUP_BYTES: usize = 2 << 10;
-const RUN_REPLY_BYTES_MAX: usize = 256 << 10;
 /// A run of so many groups needs no more memory than any connection may have.
 const SHORT_RUN_GROUPS: usize = 16;
 /// After a run that has done fewer commands than this, up to [`GROUPS_ALONE`] groups go one by one.
@@ -158,7 +157,7 @@ impl Connection {
         mut groups: &[Group],
     ) -> io::Result<usize> {
         let before = self.share.bytes();
-        let mut reply_bytes = RUN_REPLY_BYTES_MAX;
+        let mut reply_bytes = run::RUN_REPLY_BYTES_MAX;
         while !self.share.try_hold(before + groups.len() * RUN_GROUP_BYTES + 2 * reply_bytes) {
             reply_bytes = SMALL_BYTES.max(reply_bytes / 2);
             if groups.len() <= SHORT_RUN_GROUPS {

@@ -24,10 +24,8 @@ use super::{Destination, Item, Transaction, too_large};
 use crate::service::cache::LockedKeys;
 use crate::service::redis::burst::{self, Write};
 use crate::service::redis::cache::{Attempt, Work, attempt, failure, full, unavailable};
+use crate::service::redis::run::encode_within_limit;
 use crate::service::transit::{SMALL_BYTES, with_margin};
-
-/// A run must fit a frame between members.
-const RUN_BYTES_MAX: usize = 15 << 20;
 
 /// The items of one run.
 struct Part {
@@ -272,12 +270,10 @@ impl Transaction<'_> {
             });
         }
 
-        let run = Run { actions, reply_bytes_max: reply_bytes_max as u64, mode: mode.into() }.encode_to_vec();
-        if run.len() + names.iter().map(String::len).sum::<usize>() > RUN_BYTES_MAX {
-            return Err(Reply::error("a transaction may send at most 15 MiB to one partition"));
-        }
+        let run = Run { actions, reply_bytes_max: reply_bytes_max as u64, mode: mode.into() };
+        let encoded = encode_within_limit(&run, &names)?;
 
-        match self.service.cache.update_together(part.partition, names, run.into(), locked).await {
+        match self.service.cache.update_together(part.partition, names, encoded, locked).await {
             Outcome::Updated(answer) => Report::decode(answer).map_err(|_| Reply::unknown()),
             Outcome::Failed(Failure::Unknown) if mode == Mode::Trial || !part.writes() => Err(unavailable()),
             other => Err(failure(&other)),
