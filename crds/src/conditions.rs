@@ -46,7 +46,6 @@ words! {
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
         SchemaApplied: "GaleraCluster: databases and users match the spec.",
-        WriterRequired: "GaleraCluster: the applications that use certain sequences must all connect to `NAME-writer`. Absent otherwise. Ready does not depend on it.",
         Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects. A missing Secret counts only after two minutes.",
         Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
         VolumesCannotGrow: "With `storage.maxSize`: a volume cannot [grow](operations.md#let-volumes-grow). Absent otherwise. Ready does not depend on it.",
@@ -176,8 +175,6 @@ words! {
             => "[Copy them into InnoDB tables](galera-cluster/operations.md#tables-that-are-not-replicated).",
         RowsDiffer: "GaleraCluster: members have different rows in a table, usually after DDL that computes values. Ready stays True."
             => "[Make the rows equal](galera-cluster/operations.md#members-with-different-rows).",
-        SequencesCanRepeat: "GaleraCluster: different members can return the same value of a sequence whose increment is not 0."
-            => "Connect the applications that use these [sequences](galera-cluster/sql.md#sequences) to `NAME-writer`.",
         AllCopiesStored: "StorageCluster: every file has all its copies.",
         CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
             => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",
@@ -258,8 +255,14 @@ words! {
             => "See [Connections are exhausted](operations.md#connections-are-exhausted).",
         ReplicaStalled: "A running member has changes to apply, and has made no progress for two minutes."
             => "See [A replica has stalled](operations.md#a-replica-has-stalled).",
+        SessionsBlocked: "Clients of a database server have been waiting behind the same transaction for a minute. Ready stays True."
+            => "See [Sessions are blocked](operations.md#sessions-are-blocked).",
+        QueuesFull: "SyncCluster: messages are refused for lack of room, and no consumer acknowledges any. Ready stays True."
+            => "See [Queues are full](operations.md#queues-are-full).",
         RequestsFailing: "Requests of clients keep failing or hanging for another cause. Ready stays True."
             => "See [Requests keep failing](operations.md#requests-keep-failing).",
+        Unauthenticated: "SyncCluster and StorageCluster: clients need no token, although the spec does not have `auth.open: true`. Ready stays True."
+            => "[Give the clients their token, and then require it](tls.md#close-an-open-resource). Or set `auth.open: true`.",
         NoSlots: "No consumer has created a replication slot.",
         SlotsCopied: "Every replica that can be elected has a copy of every replication slot.",
         NoReplica: "A shard has replication slots, but no replica that could continue their streams."

@@ -164,6 +164,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: has stopped applying changes"
+      - alert: QuartetSessionsBlocked
+        expr: member_finding{reason="SessionsBlocked"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: clients keep waiting behind the locks of one transaction"
+      - alert: QuartetQueuesFull
+        expr: member_finding{reason="QueuesFull"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: refuses messages, and no consumer makes room"
       - alert: QuartetRequestsFailing
         expr: member_finding{reason="RequestsFailing"} == 1
         for: 2m
@@ -419,6 +431,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: half of the transaction IDs are used up"
+      - alert: QuartetShardSequence
+        expr: max by (namespace, resource, database) (postgres_sequence_used_ratio) > 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: a sequence in {{ $labels.database }} has used {{ $value | humanizePercentage }} of its values"
       - alert: QuartetChangeStreamBehind
         expr: postgres_slots_retained_bytes / postgres_slots_limit_bytes > 0.5
         for: 5m

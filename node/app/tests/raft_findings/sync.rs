@@ -1,12 +1,15 @@
 //! The findings of a SyncCluster.
 
+use std::cell::Cell;
 use std::fs;
 
 use futures::future::join_all;
 use quartet_client::admin::{GroupRole, MemberState};
-use quartet_client::findings::FindingKind::{ConnectionsExhausted, ReplicaStalled, RequestsFailing};
+use quartet_client::findings::FindingKind::{
+    ConnectionsExhausted, QueuesFull, ReplicaStalled, RequestsFailing,
+};
 use quartet_client::lock::{Acquire, Mode, Release};
-use quartet_client::queue::{Consume, Publish};
+use quartet_client::queue::{Consume, Publish, Settle};
 use quartet_client::{SyncClient, partition_of};
 use quartet_test_support::{Cluster, Link, Signal, Speed, loopback, until, until_true};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -35,9 +38,12 @@ async fn keep_waiting(client: &SyncClient, owner: String) {
 
 /// The first line of the reply, or nothing if the connection fails.
 async fn redis_set(cluster: &Cluster, member: usize, key: &str) -> String {
+    redis(cluster, member, &format!("SET {key} 1")).await
+}
+
+async fn redis(cluster: &Cluster, member: usize, line: &str) -> String {
     let mut connection = TcpStream::connect(loopback(cluster.redis[member])).await.unwrap();
-    let command = format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n$1\r\n1\r\n", key.len());
-    let _ = connection.write_all(command.as_bytes()).await;
+    let _ = connection.write_all(format!("{line}\r\n").as_bytes()).await;
 
     let mut reply = String::new();
     let _ = BufReader::new(connection).read_line(&mut reply).await;
@@ -123,6 +129,59 @@ async fn leaked_connections_and_too_many_waiters_are_reported_until_they_end() {
     all_clear(&cluster).await;
 }
 
+/// The harmless load on members 1 and 2 begins first, so a finding about it would come first.
+#[tokio::test(flavor = "multi_thread")]
+async fn full_queues_without_a_consumer_are_reported_but_no_slow_consumer_and_no_slow_script() {
+    let mut cluster = managed(&["sync", "--partitions=2", "--queue-max-bytes=1Mi"]);
+    cluster.start_all();
+    cluster.all_ready().await;
+    let [stopped, slow] = [0, 1].map(|partition| {
+        let mut names = (0..100).map(|number| format!("jobs-{number}"));
+        names.find(|name| quartet_client::queue::partition_of_queue(name, 2) == partition).unwrap()
+    });
+    let clients = [0, 1, 2].map(|member| cluster.sync(member));
+    let body = "x".repeat(300_000);
+    let fill = async |member: usize, queue: &str| {
+        let message = Publish::one(queue, &body);
+        let is_refused =
+            async || clients[member].publish(&message).await.is_err_and(|error| error.code() == Some("full"));
+        until_true("the queues are full", is_refused).await;
+    };
+
+    let timed_out = Cell::new(0);
+    let script = async || {
+        // Few and slow steps, so that it runs into the limit of time.
+        let reply = redis(&cluster, 2, r#"EVAL "while true do string.rep('x', 1e5) end" 1 hot"#).await;
+        timed_out.set(timed_out.get() + usize::from(reply.starts_with("-TRYAGAIN")));
+    };
+    let scripts = join_all((0..10).map(|_| while_repeating(&script, std::future::pending::<()>())));
+    let slow_consumer = async || {
+        fill(1, &slow).await;
+        if let Ok(consumed) = clients[2].consume(&consume(&slow, 0)).await {
+            let _ = clients[2].ack(&Settle::all(&slow, &consumed.messages)).await;
+        }
+        fill(1, &slow).await;
+    };
+    let no_consumer = async {
+        until_true("scripts time out", async || timed_out.get() > 0).await;
+        while_repeating(async || fill(0, &stopped).await, reported(&cluster, 0, QueuesFull, &[])).await
+    };
+    let finding = tokio::select! {
+        _ = scripts => unreachable!(),
+        finding = while_repeating(slow_consumer, no_consumer) => finding,
+    };
+
+    assert!(finding.remedy.unwrap().contains("spec.queue.maxBytes"));
+    for member in [1, 2] {
+        assert_eq!(cluster.raised(member).await, [""; 0]);
+    }
+    clients[0].delete_queue(&stopped).await.unwrap();
+    clients[0].publish(&Publish::one(&stopped, &body)).await.unwrap();
+    if cfg!(feature = "long") {
+        all_clear(&cluster).await;
+    }
+}
+
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_queues_are_reported_until_one_is_emptied() {
@@ -143,7 +202,7 @@ async fn too_many_queues_are_reported_until_one_is_emptied() {
     while_repeating(refused, reported(&cluster, 0, ConnectionsExhausted, &["limit of queues"])).await;
 
     let unread = client.consume(&consume("reply-0", 0)).await.unwrap().messages;
-    client.ack(&quartet_client::queue::Settle::all("reply-0", &unread)).await.unwrap();
+    client.ack(&Settle::all("reply-0", &unread)).await.unwrap();
     client.consume(&consume("jobs", 100)).await.unwrap();
     all_clear(&cluster).await;
 }

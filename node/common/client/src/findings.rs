@@ -20,6 +20,8 @@ pub enum FindingKind {
     ConnectionsExhausted,
     ReplicationHeldUp,
     ReplicaStalled,
+    SessionsBlocked,
+    QueuesFull,
     /// Failures that fit no other kind. A kind that only a later version knows is read as this one.
     #[serde(other)]
     RequestsFailing,
@@ -32,6 +34,8 @@ impl FindingKind {
         Self::ConnectionsExhausted,
         Self::ReplicationHeldUp,
         Self::ReplicaStalled,
+        Self::SessionsBlocked,
+        Self::QueuesFull,
         Self::RequestsFailing,
     ];
 
@@ -42,6 +46,8 @@ impl FindingKind {
             Self::ConnectionsExhausted => "ConnectionsExhausted",
             Self::ReplicationHeldUp => "ReplicationHeldUp",
             Self::ReplicaStalled => "ReplicaStalled",
+            Self::SessionsBlocked => "SessionsBlocked",
+            Self::QueuesFull => "QueuesFull",
             Self::RequestsFailing => "RequestsFailing",
         }
     }

@@ -8,8 +8,10 @@
 //! | `requests` | judges by the outcomes of real requests |
 //! | `volume` | the probe of the volume, and errors of real reads and writes |
 //! | `damage` | the record of damaged data, which survives a restart |
+//! | `blockers` | tells a transaction that blocks others from a queue that advances |
 //! | `service` | the routes and the metric |
 
+mod blockers;
 mod damage;
 mod requests;
 mod service;
@@ -22,7 +24,9 @@ use std::time::Duration;
 pub use quartet_client::findings::{Finding, FindingKind, FindingsReport};
 use tokio::time::Instant;
 
+pub use crate::blockers::Blockers;
 use crate::damage::Damage;
+pub use crate::damage::UNKNOWN_PLACE;
 use crate::requests::Requests;
 
 /// How long a finding stays after the last event that showed it. A client that retries once a minute keeps it raised.

@@ -3,6 +3,7 @@
 //! The manager sees no requests of clients, so it judges by the server's counters, settings and sessions. Nothing here
 //! changes the member's state or its routing.
 
+mod blockers;
 mod limits;
 mod replication;
 mod sample;
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quartet_client::galera::Position;
-use quartet_findings::{Finding, Findings};
+use quartet_findings::{Blockers, Finding, Findings};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -33,6 +34,7 @@ const STATEMENTS: &str = "prepared statements";
 const PROXIES: &str = "proxies";
 const SETTINGS: &str = "settings";
 const LOCKS: &str = "locks";
+const BLOCKERS: &str = "blockers";
 const PROGRESS: &str = "progress";
 
 /// Shared by the manager, which provides the facts, and the task that judges. Cheap to clone.
@@ -87,7 +89,7 @@ impl Health {
                 () = self.watch_server(sql, proxies) => {}
                 () = async { drop(facts.wait_for(has_ended).await) } => {}
             }
-            for check in [CONNECTIONS, STATEMENTS, PROXIES, SETTINGS, LOCKS, PROGRESS] {
+            for check in [CONNECTIONS, STATEMENTS, PROXIES, SETTINGS, LOCKS, BLOCKERS, PROGRESS] {
                 self.findings.set(check, None);
             }
         }
@@ -126,6 +128,7 @@ struct Checks {
     statements: Lasting,
     proxies: Lasting,
     settings: Lasting,
+    blockers: Blockers,
     replication: Replication,
 }
 
@@ -134,6 +137,7 @@ impl Checks {
         findings.set(CONNECTIONS, self.connections.add(now, limits::connections(sample)));
         findings.set(STATEMENTS, self.statements.add(now, limits::prepared_statements(sample)));
         findings.set(SETTINGS, self.settings.add(now, limits::refused_writes(facts, sample)));
+        findings.set(BLOCKERS, self.blockers.observe(now, blockers::of(facts, sample)));
 
         self.replication.add(now, facts, sample);
         findings.set(LOCKS, self.replication.held_up(now));

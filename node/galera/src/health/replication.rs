@@ -138,12 +138,12 @@ fn has_rows_to_apply(session: &ServerSession) -> bool {
     session.is_applier() && session.state.contains("rows_log_event")
 }
 
-fn runs_long_ddl(session: &ServerSession) -> bool {
+pub(super) fn runs_long_ddl(session: &ServerSession) -> bool {
     session.may_be_ddl && session.seconds >= LONG_DDL_SECONDS && !session.state.starts_with("Waiting")
 }
 
 /// An administrator has the same account as the manager, and is recognized only by an idle session.
-fn is_client(session: &ServerSession) -> bool {
+pub(super) fn is_client(session: &ServerSession) -> bool {
     match session.user.as_str() {
         SYSTEM_USER | "event_scheduler" | "unauthenticated user" => false,
         SST_USER => session.command != "Query" && session.seconds >= IDLE_SECONDS,

@@ -214,7 +214,9 @@ impl Partition {
         self.gauges.locks_waiting.store(self.locks.waiting() as u64, Ordering::Relaxed);
         self.gauges.queues.store(self.queues.count(), Ordering::Relaxed);
         self.gauges.queues_in_flight.store(self.queues.in_flight(), Ordering::Relaxed);
-        self.gauges.queues_bytes.store(self.queues.bytes(), Ordering::Relaxed);
+        if self.gauges.queues_bytes.swap(self.queues.bytes(), Ordering::Relaxed) != self.queues.bytes() {
+            self.gauges.queues_changes.fetch_add(1, Ordering::Relaxed);
+        }
         self.gauges.queues_redriving.store(self.queues.redriving(), Ordering::Relaxed);
         self.gauges.level.store(self.level.into(), Ordering::Relaxed);
     }

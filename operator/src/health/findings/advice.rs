@@ -23,6 +23,8 @@ pub(super) enum Advice {
     ReadLog,
     /// A router only passes on the errors of PostgreSQL.
     ReadServersLog,
+    /// The requests of a Galera member are its proxies' connections.
+    CheckNetwork,
 }
 
 impl Advice {
@@ -38,6 +40,9 @@ impl Advice {
                 Self::Damage { replacement, has_reindex: matches!(pod.redundancy, Redundancy::Shard { .. }) }
             }
             FindingKind::ReplicaStalled => Self::Stall(replacement),
+            FindingKind::RequestsFailing if matches!(pod.redundancy, Redundancy::Rows { .. }) => {
+                Self::CheckNetwork
+            }
             _ if matches!(pod.redundancy, Redundancy::Topology(_)) => Self::ReadServersLog,
             _ => Self::ReadLog,
         }
@@ -74,6 +79,9 @@ impl Advice {
             }
             Self::Stall(Replacement::Safe) => format!("{RESTART} If it stalls again, run {replace}."),
             Self::Stall(_) => format!("{RESTART} {KEEP}"),
+            Self::CheckNetwork => {
+                "Let the proxies reach that port in your NetworkPolicies and firewalls.".to_owned()
+            }
             Self::ReadLog => format!("`kubectl logs {pod}` has the details."),
             Self::ReadServersLog => "The logs of the shard's instances have the details.".to_owned(),
         }
@@ -88,6 +96,8 @@ pub(super) fn section(kind: FindingKind) -> &'static str {
         FindingKind::ConnectionsExhausted => "Connections are exhausted",
         FindingKind::ReplicationHeldUp => "Replication is held up",
         FindingKind::ReplicaStalled => "A replica has stalled",
+        FindingKind::SessionsBlocked => "Sessions are blocked",
+        FindingKind::QueuesFull => "Queues are full",
         _ => "Requests keep failing",
     }
 }

@@ -148,6 +148,8 @@ fn faults_of_running_members_are_degraded_unless_an_update_may_cure_them() {
         (Reason::ConnectionsExhausted, "Progressing"),
         (Reason::ReplicationHeldUp, "Progressing"),
         (Reason::ReplicaStalled, "Progressing"),
+        (Reason::SessionsBlocked, "Progressing"),
+        (Reason::QueuesFull, "Progressing"),
         (Reason::RequestsFailing, "Progressing"),
     ] {
         let degraded = (Type::Degraded, fault);

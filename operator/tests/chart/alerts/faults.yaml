@@ -511,6 +511,18 @@ tests:
           - {labels: '{alertname="QuartetStorageNamesFilling",severity="warning",namespace="shop",pod="demo-0"}', value: 1}
           - {labels: '{alertname="QuartetStorageOutOfSpace",severity="critical",namespace="shop",pod="demo-0"}', value: 1}
 
+  - name: a sequence is near its end
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'postgres_sequence_used_ratio{namespace="shop",resource="store",pod="store-shard-0-0",database="app"}', values: '0.9x60'}
+      - {series: 'postgres_sequence_used_ratio{namespace="other",resource="store",pod="store-shard-0-0",database="app"}', values: '0.7x60'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples:
+          - {labels: '{alertname="QuartetShardSequence",severity="warning",namespace="shop"}', value: 1}
+
   - name: running members report lasting faults
     interval: 1m
     input_series:
@@ -521,6 +533,8 @@ tests:
       - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-3",reason="ReplicationHeldUp"}', values: '0x5 1x10 0x45'}
       - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-4",reason="ReplicaStalled"}', values: '0x5 1x10 0x45'}
       - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-5",reason="RequestsFailing"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-6",reason="SessionsBlocked"}', values: '0x5 1x10 0x45'}
+      - {series: 'member_finding{namespace="shop",resource="demo",pod="demo-7",reason="QueuesFull"}', values: '0x5 1x10 0x45'}
     promql_expr_test:
       - expr: *fired
         eval_time: 59m
@@ -531,6 +545,8 @@ tests:
           - {labels: '{alertname="QuartetReplicationHeldUp",severity="critical",namespace="shop",pod="demo-3"}', value: 1}
           - {labels: '{alertname="QuartetReplicaStalled",severity="warning",namespace="shop",pod="demo-4"}', value: 1}
           - {labels: '{alertname="QuartetRequestsFailing",severity="critical",namespace="shop",pod="demo-5"}', value: 1}
+          - {labels: '{alertname="QuartetSessionsBlocked",severity="critical",namespace="shop",pod="demo-6"}', value: 1}
+          - {labels: '{alertname="QuartetQueuesFull",severity="critical",namespace="shop",pod="demo-7"}', value: 1}
 
   - name: running members report faults for 75 s
     interval: 15s

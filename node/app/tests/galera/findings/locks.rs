@@ -1,11 +1,12 @@
-//! Locks that hold up replication, and DDL that only looks like them.
+//! Locks that hold up replication or clients, and DDL that only looks like them.
 
 use std::time::Duration;
 
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quartet_client::findings::FindingKind::{ReplicaStalled, ReplicationHeldUp};
+use quartet_client::findings::FindingKind::{ReplicaStalled, ReplicationHeldUp, SessionsBlocked};
 use quartet_test_support::{sized, until_true, within};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::{Cluster, all_clear, assert_unchanged_state, connect, reported, run, start, stop};
 
@@ -18,6 +19,8 @@ const SHOW_LOCKS: [&str; 3] = [
      WHERE TABLE_NAME <> '' AND USER <> 'system user' AND STATE NOT LIKE 'Waiting%' ORDER BY TIME DESC",
     "UNINSTALL SONAME 'metadata_lock_info'",
 ];
+const SHOW_BLOCKER: &str = "SELECT DISTINCT trx_mysql_thread_id FROM information_schema.INNODB_TRX \
+    JOIN information_schema.INNODB_LOCK_WAITS ON blocking_trx_id = trx_id WHERE trx_state <> 'LOCK WAIT'";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_member_with_a_locked_table_names_its_holder() {
@@ -110,6 +113,54 @@ async fn a_long_alter_is_no_finding() {
     }
     cluster.assert_no_finding(0);
     cluster.assert_no_finding(1);
+}
+
+/// The waits on member 2 begin first, so a finding about them would come first.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_row_or_table_that_clients_wait_for_is_reported_but_no_hot_row() {
+    let cluster = start(3, "").await;
+    run(&cluster, 2, "INSERT INTO t VALUES (1); INSERT INTO v VALUES (1)").await;
+    let mut clients = JoinSet::new();
+    let mut repeat = |mut connection: Conn, statements: &'static str| {
+        clients.spawn(async move {
+            loop {
+                let _ = connection.query_drop(statements).await;
+            }
+        });
+    };
+    for _ in 0..3 {
+        repeat(connect(&cluster, 2).await, "BEGIN; SELECT id FROM v FOR UPDATE; DO SLEEP(4); COMMIT");
+    }
+    repeat(run(&cluster, 2, "DO GET_LOCK('leader', 1)").await, "DO SLEEP(600)");
+    repeat(connect(&cluster, 2).await, "DO GET_LOCK('leader', 600)");
+    has_session(&cluster, 2, "STATE = 'User lock' AND TIME >= 5").await;
+
+    // These clients time out, and try again.
+    let row = run(&cluster, 0, "SET wsrep_sync_wait = 1; BEGIN; SELECT id FROM t FOR UPDATE").await;
+    for seconds in [7, 50] {
+        let connection = run(&cluster, 0, &format!("SET innodb_lock_wait_timeout = {seconds}")).await;
+        repeat(connection, "SELECT id FROM t FOR UPDATE");
+    }
+    let mut table = run(&cluster, 1, "LOCK TABLES u WRITE").await;
+    let reader = send(&cluster, 1, "SELECT id FROM u").await;
+
+    let both_report = async || {
+        [0, 1].iter().all(|member| cluster.logged_findings(*member).contains(&SessionsBlocked)).then_some(())
+    };
+    within(Duration::from_mins(3), both_report).await.expect("no sessions are reported as blocked");
+    reported(&cluster, 0, SessionsBlocked, "a transaction of the user app in the database shop").await;
+    reported(&cluster, 1, SessionsBlocked, "in the database shop keep waiting for a table").await;
+    cluster.assert_no_finding(2);
+
+    let mut administrator = cluster.connect_as_manager(0).await;
+    let holder: u32 = administrator.query_first(SHOW_BLOCKER).await.unwrap().unwrap();
+    assert_eq!(holder, row.id());
+    administrator.query_drop(format!("KILL {holder}")).await.unwrap();
+    clients.abort_all();
+    table.query_drop("UNLOCK TABLES").await.unwrap();
+    finish(reader).await.unwrap();
+    all_clear(&cluster, 0).await;
+    all_clear(&cluster, 1).await;
 }
 
 async fn send(cluster: &Cluster, member: usize, statement: &str) -> JoinHandle<mysql_async::Result<()>> {

@@ -1,8 +1,8 @@
-//! Limits that are used up, and idle clients that block others.
+//! Limits that are used up, and clients that block others.
 
 use std::time::Duration;
 
-use quartet_client::findings::FindingKind::{ConnectionsExhausted, RequestsFailing};
+use quartet_client::findings::FindingKind::{ConnectionsExhausted, RequestsFailing, SessionsBlocked};
 use quartet_test_support::until_true;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -196,6 +196,67 @@ async fn idle_transactions_that_block_others_are_reported_but_no_migration_and_n
     direct.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await.unwrap_err();
     assert!(behind_leak.await.unwrap() && behind_direct.await.unwrap());
     cleared(&router).await;
-    cleared(&instance.member()).await;
+    until_true("only the migration blocks others", async || {
+        all(&instance.member()).await.iter().all(|finding| finding.kind == SessionsBlocked)
+    })
+    .await;
     assert!(!behind_migration.is_finished() && tasks.try_join_next().is_none());
+}
+
+/// Returns when the statement runs or waits.
+async fn begun(cluster: &Cluster, observer: &Client, sql: &'static str) -> JoinHandle<bool> {
+    let statement = in_background(cluster, sql).await;
+    let waits =
+        "SELECT FROM pg_stat_activity WHERE wait_event_type IN ('Lock', 'Timeout') AND strpos(query, $1) > 0";
+    let word = sql.rsplit(' ').next().unwrap();
+    until_true(sql, async || !observer.query(waits, &[&word]).await.unwrap().is_empty()).await;
+    statement
+}
+
+/// The harmless waits begin first in a database of their own, so a finding about them would come first.
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_behind_a_migration_behind_a_report_are_reported_but_no_intended_wait() {
+    let init_sql = "CREATE TABLE data (); CREATE TABLE indexed (id int); CREATE TABLE hot AS SELECT 0 AS n";
+    let (blocked, busy) = tokio::join!(
+        Cluster::start(Layout { init_sql, ..layout(1) }),
+        Cluster::start(Layout { init_sql, ..layout(1) })
+    );
+
+    let observer = busy.shards[0][0].superuser().await.unwrap();
+    let leader =
+        "SELECT pg_advisory_lock(1); INSERT INTO indexed VALUES (1); SELECT pg_sleep(3600) AS leader";
+    let mut intended = Vec::new();
+    for sql in [leader, "SELECT pg_advisory_lock(1) AS follower", "CREATE INDEX CONCURRENTLY ON indexed (id)"]
+    {
+        intended.push(begun(&busy, &observer, sql).await);
+    }
+    let mut hot_row = JoinSet::new();
+    for _ in 0..3 {
+        let session = busy.session().await;
+        hot_row.spawn(async move {
+            let update = "BEGIN; UPDATE hot SET n = n + 1; SELECT pg_sleep(1); COMMIT";
+            while session.batch_execute(update).await.is_ok() {}
+        });
+    }
+
+    let instance = &blocked.shards[0][0];
+    let observer = instance.superuser().await.unwrap();
+    let report =
+        begun(&blocked, &observer, "SELECT (SELECT count(*) FROM data), pg_sleep(3600) AS report").await;
+    let migration = begun(&blocked, &observer, "ALTER TABLE data ADD migrated_column int4").await;
+    let mut readers = Vec::new();
+    for _ in 0..16 {
+        readers.push(in_background(&blocked, "TABLE data").await);
+    }
+
+    found(&instance.member(), SessionsBlocked, "a transaction of the user app in the database app").await;
+    super::assert_none(&busy).await;
+    assert!(!intended.iter().any(JoinHandle::is_finished) && hot_row.try_join_next().is_none());
+
+    let end = "SELECT pg_terminate_backend(pid) FROM quartet.activity WHERE cardinality(blocked_by) = 0 \
+        AND xact_start < now() - interval '1 min' \
+        AND pid IN (SELECT unnest(blocked_by) FROM quartet.activity WHERE wait_event <> 'advisory')";
+    blocked.session().await.batch_execute(end).await.unwrap();
+    assert!(!report.await.unwrap() && migration.await.unwrap());
+    cleared(&instance.member()).await;
 }

@@ -5,8 +5,10 @@
 //! | `checksums` | damaged pages |
 //! | `replication` | a replica that has stalled, and commits that wait for one |
 //! | `limits` | limits that are used up, and a forgotten transaction that blocks others |
+//! | `blockers` | any transaction that clients keep waiting behind |
 //! | `processes` | a process of the server that hangs |
 
+mod blockers;
 mod checksums;
 mod lasting;
 mod limits;
@@ -16,7 +18,7 @@ mod replication;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quartet_findings::Findings;
+use quartet_findings::{Blockers, Findings};
 use quartet_topology::message::{Duty, Role};
 use tokio::sync::watch;
 
@@ -49,6 +51,7 @@ struct Observed {
     /// It stays open, so that the server can still be asked when it refuses connections.
     session: Option<Session>,
     limits: Limits,
+    blockers: Blockers,
     replay: Replay,
     commits: Commits,
 }
@@ -99,7 +102,7 @@ impl Checks {
             if running != server {
                 server = running;
                 observed = Observed::default();
-                for check in limits::CHECKS.into_iter().chain(replication::CHECKS) {
+                for check in limits::CHECKS.into_iter().chain(replication::CHECKS).chain([blockers::CHECK]) {
                     self.findings.set(check, None);
                 }
             }
@@ -129,7 +132,9 @@ impl Checks {
             status.probe.role == Role::Standby && status.assignment.duty() == Duty::Follow
         };
         observed.replay.check(&sample, is_replica, delay, &self.findings)?;
-        observed.commits.check(&sample, delay, &self.findings)
+        observed.commits.check(&sample, delay, &self.findings)?;
+
+        blockers::check(&mut observed.blockers, session, &self.findings).await
     }
 
     async fn watch_processes(&self) {

@@ -2,6 +2,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
 
 use quartet_redis::durable;
 
@@ -13,6 +14,10 @@ pub struct Gauges {
     pub queues: AtomicU64,
     pub queues_in_flight: AtomicU64,
     pub queues_bytes: AtomicU64,
+    /// How often that size has changed.
+    pub queues_changes: AtomicU64,
+    /// Set by the service: that count at the last refusal of a message, and the time of the first refusal with that count.
+    pub queues_refused: Mutex<Option<(u64, Instant)>>,
     /// Declared queues with dead letters to move.
     pub queues_redriving: AtomicU64,
     /// See [`super::command::Kind::Level`].

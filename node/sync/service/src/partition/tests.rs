@@ -203,6 +203,7 @@ proptest! {
             let durable::Answer { epoch, revision, .. } = partition.durable.query(0, &name);
             let put = durable::Put {
                 epoch, name: name.clone(), revision, value: value.clone(), ttl_ms, keeps_ttl: false, bytes_max: u64::MAX,
+                is_durable_until_ttl: ttl_ms.is_none(),
             };
             for (open, put) in [(None, Some(put)), (Some(epoch), None)] {
                 apply(&mut partition, index, command::Kind::Durable(durable::Command { open, put }));

@@ -2,6 +2,7 @@
 
 mod answer;
 pub(super) mod delivery;
+mod full;
 pub(super) mod metrics;
 mod request;
 #[cfg(test)]
@@ -162,7 +163,9 @@ async fn publish(
         published_at_ms: now_ms(),
         bytes_max: service.settings.queue.bytes_max,
     });
-    match service.replicated.queue(group, publish, key, TIMEOUT).await? {
+    let answer = service.replicated.queue(group, publish, key, TIMEOUT).await;
+    service.record_publish(group, &answer);
+    match answer? {
         reply::Kind::Published(published) => {
             service.metrics.published(published.ids.len());
             service.transit.queues.published(&queue, published.ids.len());

@@ -180,9 +180,14 @@ impl Service {
     }
 
     async fn on_declared(&self, queue: &str, command: declared::Kind) -> Result<reply::Kind, SqsError> {
+        let is_publish = matches!(command, declared::Kind::Send(_));
         let (group, command) =
             (self.replicated.group_of_queue(queue)?, partition::command::Kind::Declared(command.into()));
-        Ok(self.replicated.when_supported(group, command, None, TIMEOUT).await?)
+        let answer = self.replicated.when_supported(group, command, None, TIMEOUT).await;
+        if is_publish {
+            self.record_publish(group, &answer);
+        }
+        Ok(answer?)
     }
 
     async fn on_queue(
