@@ -52,6 +52,7 @@ pub fn router(published: Latest, proxies: Proxies, security: Security) -> Router
         .route("/readyz", get(readyz))
         .route("/proxy", get(proxy))
         .route("/proxy/leaves", post(proxy_leaves))
+        .route("/proxy/fails", post(proxy_fails))
         .route("/peer", get(peer))
         .route("/status", get(status))
         .route("/metrics", get(metrics_text))
@@ -144,6 +145,15 @@ async fn proxy_leaves(
 ) -> StatusCode {
     // MariaDB also reports IPv4 addresses in this form.
     known.proxies.record_shutdown(Instant::now(), from.ip().to_canonical(), leaving.reached);
+    StatusCode::NO_CONTENT
+}
+
+/// The proxy that sends this could not connect a client to the server. That is no news if the server has just failed.
+async fn proxy_fails(State(published): Shared, Extension(findings): Extension<Findings>) -> StatusCode {
+    let published = now(&published);
+    if fresh(&published, published.route) == Route::Serve {
+        findings.request_failed("connections from the proxies to its port 3306", "a TCP error");
+    }
     StatusCode::NO_CONTENT
 }
 

@@ -1,18 +1,19 @@
-//! Crashes of servers and containers, and full copies: their events, and each member's `lastFailure`.
+//! Crashes of servers and containers, full copies, and dropped databases: their events, and each member's `lastFailure`.
 
 use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{Container, ContainerStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use quartet_client::journal::Recreation;
 use quartet_crds::common::{LastFailure, OutageScope};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{PodHealth, Review, find, items, items_mut, whole_seconds};
-use crate::members::pods;
+use crate::{members::pods, plan::list};
 
-/// Older crashes and copies get no event: an earlier operator has probably published one.
+/// Older entries of a journal get no event: an earlier operator has probably published one.
 const NEWS_SECONDS: i64 = 300;
 
 pub(super) struct Crash {
@@ -91,6 +92,7 @@ impl Review<'_> {
                 entry["lastFailure"] = json!(failure);
             }
             self.announce_copy(pod);
+            self.announce_recreation(pod);
         }
     }
 
@@ -116,6 +118,19 @@ impl Review<'_> {
             );
         }
         Some(LastFailure { at: Time(crash.at), message: crash.message })
+    }
+
+    fn announce_recreation(&mut self, pod: &PodHealth<'_>) {
+        let Some(Recreation { at, databases }) = &pod.journal.last_recreation else { return };
+        if self.seconds_since(*at) < NEWS_SECONDS {
+            let note = format!(
+                "Somebody dropped {}, which spec.databases lists. {} created it again at {}, without its data.",
+                list(databases.iter().map(|name| format!("the database {name}"))),
+                pod.name,
+                whole_seconds(*at)
+            );
+            self.warn("DatabaseDropped", note);
+        }
     }
 
     fn announce_copy(&mut self, pod: &PodHealth<'_>) {

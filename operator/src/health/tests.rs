@@ -92,6 +92,31 @@ fn a_member_of_a_raft_group_that_lost_its_data_gets_a_full_copy() {
 }
 
 #[test]
+fn a_database_that_was_created_again_is_announced_while_that_is_news() {
+    let cluster = galera_cluster::fixture::cluster().settled();
+    let seen = cluster.seen();
+    let mut pods = galera_cluster::GaleraClusters::health(&cluster.resource, &seen);
+    let at = Timestamp::from_second(cluster.second).unwrap();
+    pods[0].journal.last_recreation =
+        Some(quartet_client::journal::Recreation { at, databases: vec!["beauty".into()] });
+    let status = json!(cluster.resource.status);
+    let news = |minutes| {
+        super::report(
+            &pods,
+            false,
+            &status,
+            &mut status.clone(),
+            at + jiff::SignedDuration::from_mins(minutes),
+        )
+    };
+
+    assert_eq!(news(1)[0].reason, "DatabaseDropped");
+    assert!(news(1)[0].note.contains("the database beauty"));
+    assert_eq!(news(2), news(1), "equal notes are published once");
+    assert_eq!(news(10), []);
+}
+
+#[test]
 fn degraded_does_not_deny_that_backups_fail() {
     for (degraded, backed_up, reason, points) in [
         ("Healthy", "False", "BackupFailed", true),

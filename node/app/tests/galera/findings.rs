@@ -2,6 +2,7 @@
 
 mod limits;
 mod locks;
+mod outages;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -23,15 +24,17 @@ const SPEC: Spec = Spec {
     init_sql: "CREATE TABLE t (id SERIAL PRIMARY KEY); CREATE TABLE u LIKE t; CREATE TABLE v LIKE t",
     ..OLD
 };
+const CREATE: &str = "CREATE TABLE damaged (id INT PRIMARY KEY, content CHAR(200) CHARSET latin1); \
+    INSERT INTO damaged SELECT seq, 'x' FROM seq_1_to_2000";
+const PAGE_BYTES: u64 = 16 << 10;
+/// Otherwise the server could read a damaged page while it starts.
+const NO_PRELOAD: &str = "innodb_buffer_pool_load_at_startup = OFF";
 const READ_ALL: &str = "SELECT SUM(LENGTH(content)) FROM damaged";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_page_is_reported_until_it_is_repaired_and_a_read_only_volume_while_it_lasts() {
-    // Otherwise the server could read the page while it starts.
-    let mut cluster = start(2, "innodb_buffer_pool_load_at_startup = OFF").await;
-    let create = "CREATE TABLE damaged (id INT PRIMARY KEY, content CHAR(200) CHARSET latin1); \
-                  INSERT INTO damaged SELECT seq, 'x' FROM seq_1_to_2000";
-    run(&cluster, 0, create).await;
+    let mut cluster = start(2, NO_PRELOAD).await;
+    run(&cluster, 0, CREATE).await;
     imitate_damage(&cluster).await;
 
     damage_page(&mut cluster).await;
@@ -43,7 +46,7 @@ async fn a_damaged_page_is_reported_until_it_is_repaired_and_a_read_only_volume_
     run(&cluster, 1, READ_ALL).await;
 
     damage_page(&mut cluster).await;
-    run(&cluster, 0, &format!("DROP TABLE damaged; {create}")).await;
+    run(&cluster, 0, &format!("DROP TABLE damaged; {CREATE}")).await;
     run(&cluster, 1, &format!("SET wsrep_sync_wait = 1; {READ_ALL}")).await;
     reported(&cluster, 1, FindingKind::DataDamaged, "the database shop").await;
     cluster.admin(1).damage_repaired(&DamageRepaired::new("1")).await.unwrap();
@@ -58,6 +61,21 @@ async fn a_damaged_page_is_reported_until_it_is_repaired_and_a_read_only_volume_
     stranger.findings().await.unwrap_err();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_zeros_or_of_random_bytes_is_reported() {
+    let mut cluster = start(2, NO_PRELOAD).await;
+    let mut random = fastrand::Rng::with_seed(1);
+    let noise = (0..PAGE_BYTES).map(|_| random.u8(..)).collect();
+    let zeros = (0..PAGE_BYTES).map(|_| 0).collect();
+
+    let cases: [(Vec<u8>, _); 2] = [(zeros, "a table"), (noise, "the database shop")];
+    for (page, place) in cases {
+        run(&cluster, 0, &format!("DROP TABLE IF EXISTS damaged; {CREATE}")).await;
+        run(&cluster, 1, &format!("SET wsrep_sync_wait = 1; {READ_ALL}")).await;
+        overwrite(&mut cluster, 0, &page, place).await;
+    }
+}
+
 /// A client raises the server's errors, also where the server logs them.
 async fn imitate_damage(cluster: &Cluster) {
     let signal = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1877, \
@@ -69,19 +87,22 @@ async fn imitate_damage(cluster: &Cluster) {
     run(cluster, 0, "DROP EVENT imitate").await;
 }
 
-/// The restart removes the page from the server's memory.
 async fn damage_page(cluster: &mut Cluster) {
-    const PAGE_BYTES: u64 = 16 << 10;
+    overwrite(cluster, 3000, b"damage", "the database shop").await;
+}
+
+/// Writes into a page, and waits until its `place` is reported. The restart removes the page from the server's memory.
+async fn overwrite(cluster: &mut Cluster, offset: u64, bytes: &[u8], place: &str) {
     assert_eq!(cluster.rows(1, "SELECT COUNT(*) FROM shop.damaged").await, ["2000"]);
     stop(cluster, 1).await;
     let file = File::options().write(true).open(cluster.data(1).join("shop/damaged.ibd")).unwrap();
-    file.write_all_at(b"damage", 12 * PAGE_BYTES + 3000).unwrap();
+    file.write_all_at(bytes, 12 * PAGE_BYTES + offset).unwrap();
     cluster.start(1);
     cluster.settle().await;
 
     connect(cluster, 1).await.query_drop(READ_ALL).await.unwrap_err();
-    let finding = reported(cluster, 1, FindingKind::DataDamaged, "").await;
-    assert_eq!(finding.cause, "the server has found damaged data in the database shop");
+    let finding = reported(cluster, 1, FindingKind::DataDamaged, place).await;
+    assert_eq!(finding.cause, format!("the server has found damaged data in {place}"));
 }
 
 async fn make_volume_read_only(cluster: &Cluster) {

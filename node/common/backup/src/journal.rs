@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
-use quartet_client::journal::{FullCopy, JournalReport, LongTask, PATH, ServerFailure, TaskProgress};
+use quartet_client::journal::{
+    FullCopy, JournalReport, LongTask, PATH, Recreation, ServerFailure, TaskProgress,
+};
 
 const TEXT_CHARS_MAX: usize = 400;
 
@@ -26,6 +28,7 @@ struct Entries {
     tasks: Vec<Weak<Mutex<TaskProgress>>>,
     last_failure: Option<ServerFailure>,
     last_full_copy: Option<FullCopy>,
+    last_recreation: Option<Recreation>,
     /// The server has not served since `last_full_copy` began.
     is_copying: bool,
 }
@@ -66,6 +69,11 @@ impl Journal {
         }
     }
 
+    pub fn record_recreation(&self, databases: Vec<String>) {
+        tracing::warn!(?databases, "created databases of the spec again, because they were dropped");
+        lock(&self.0).last_recreation = Some(Recreation { at: Timestamp::now(), databases });
+    }
+
     pub fn record_serving(&self) {
         let mut entries = lock(&self.0);
         entries.is_copying = false;
@@ -86,6 +94,7 @@ impl Journal {
             progress,
             last_failure: entries.last_failure.clone(),
             last_full_copy: entries.last_full_copy.clone(),
+            last_recreation: entries.last_recreation.clone(),
         }
     }
 

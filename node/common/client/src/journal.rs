@@ -17,6 +17,7 @@ pub struct JournalReport {
     pub progress: Vec<TaskProgress>,
     pub last_failure: Option<ServerFailure>,
     pub last_full_copy: Option<FullCopy>,
+    pub last_recreation: Option<Recreation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +60,13 @@ pub struct FullCopy {
     /// The start of the first attempt.
     pub at: Timestamp,
     pub cause: String,
+}
+
+/// Databases of the spec that somebody had dropped, and that the member has created again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recreation {
+    pub at: Timestamp,
+    pub databases: Vec<String>,
 }
 
 impl MemberClient {

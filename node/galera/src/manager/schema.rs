@@ -18,18 +18,23 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const RECHECK_AFTER: Duration = Duration::from_mins(5);
 /// New settings are checked again earlier: another member may have applied older ones at the same time.
 const FIRST_RECHECK_AFTER: Duration = Duration::from_secs(30);
+/// A dropped database fails all its clients, and is cheap to find.
+const CHECK_DATABASES_AFTER: Duration = Duration::from_secs(20);
 
-/// The two parts run independently: users do not have to wait until `initSql` has finished.
+/// The parts run independently: users do not have to wait until `initSql` has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     DatabasesAndUsers,
     InitSql,
+    /// Changes nothing. If a database has been dropped, the other parts run again.
+    CheckDatabases,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     objects: Progress,
     init_sql: Progress,
+    database_check: Progress,
     /// This member is the one that applies the schema.
     pub(super) applied_here: bool,
 }
@@ -38,8 +43,7 @@ pub(super) struct Schema {
 struct Applied {
     hash: [u8; 32],
     at: Instant,
-    /// These settings were applied before, and have been checked again.
-    rechecked: bool,
+    valid_for: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -52,10 +56,11 @@ struct Progress {
 
 impl Progress {
     fn is_current(&self, now: Instant, hash: [u8; 32]) -> bool {
-        self.applied.is_some_and(|applied| {
-            let valid_for = if applied.rechecked { RECHECK_AFTER } else { FIRST_RECHECK_AFTER };
-            applied.hash == hash && now - applied.at < valid_for
-        })
+        self.applied.is_some_and(|applied| applied.hash == hash && now - applied.at < applied.valid_for)
+    }
+
+    fn has_applied(&self, hash: [u8; 32]) -> bool {
+        self.applied.is_some_and(|applied| applied.hash == hash)
     }
 
     fn is_due(&self, now: Instant, hash: [u8; 32]) -> bool {
@@ -70,7 +75,15 @@ impl Schema {
         if self.objects.is_due(now, hash) {
             return Some(Part::DatabasesAndUsers);
         }
-        (self.objects.is_current(now, hash) && self.init_sql.is_due(now, hash)).then_some(Part::InitSql)
+        if !self.objects.is_current(now, hash) {
+            return None;
+        }
+        if self.init_sql.is_due(now, hash) {
+            return Some(Part::InitSql);
+        }
+
+        let has_aged = self.objects.applied.is_some_and(|applied| now - applied.at >= CHECK_DATABASES_AFTER);
+        (has_aged && self.database_check.is_due(now, hash)).then_some(Part::CheckDatabases)
     }
 
     pub(super) fn is_due(&self, now: Instant, hash: Option<[u8; 32]>) -> bool {
@@ -81,6 +94,7 @@ impl Schema {
         match part {
             Part::DatabasesAndUsers => &mut self.objects,
             Part::InitSql => &mut self.init_sql,
+            Part::CheckDatabases => &mut self.database_check,
         }
     }
 
@@ -94,18 +108,35 @@ impl Schema {
         let progress = self.progress(part);
         progress.running = false;
         match result {
+            Ok(report) if part == Part::CheckDatabases => {
+                progress.applied = Some(Applied { hash, at: now, valid_for: CHECK_DATABASES_AFTER });
+                self.databases_checked(&report);
+            }
             Ok(report) => {
                 if !report.faults.is_empty() {
                     tracing::warn!(faults = ?report.faults, "the server rejected statements for databases or users");
                 }
-                let rechecked = progress.applied.is_some_and(|before| before.hash == hash);
-                progress.applied = Some(Applied { hash, at: now, rechecked });
+                let valid_for = if progress.has_applied(hash) { RECHECK_AFTER } else { FIRST_RECHECK_AFTER };
+                progress.applied = Some(Applied { hash, at: now, valid_for });
                 progress.report = Some(report);
             }
             Err(error) => {
                 tracing::warn!(?part, error, "cannot apply databases and users, retrying");
                 progress.not_before = Some(now + RETRY_AFTER);
             }
+        }
+    }
+
+    /// A database that the server has refused to create was not dropped.
+    fn databases_checked(&mut self, missing: &SchemaReport) {
+        let refused = self.objects.report.as_ref().map_or(&[][..], |report| &report.faults);
+        let was_refused = |field: &str| refused.iter().any(|fault| fault.field == field);
+        if missing.faults.iter().all(|fault| was_refused(&fault.field)) {
+            return;
+        }
+
+        for applied in self.objects.applied.iter_mut().chain(&mut self.init_sql.applied) {
+            applied.valid_for = Duration::ZERO;
         }
     }
 
@@ -126,6 +157,7 @@ impl Schema {
         *self = Self {
             objects: forgotten(&self.objects),
             init_sql: forgotten(&self.init_sql),
+            database_check: forgotten(&self.database_check),
             applied_here: false,
         };
     }
@@ -146,6 +178,13 @@ impl Manager {
         };
         names.convert_settings(&mut inputs.settings);
         let (run, folder) = (self.run, self.options.passwords.clone());
+        let journal = self.options.backups.journal().clone();
+        let is_repeated = self.schema.objects.has_applied(hash);
+        let on_created = move |databases| {
+            if is_repeated {
+                journal.record_recreation(databases);
+            }
+        };
         self.schema.progress(part).running = true;
         // Publish this before the claim is stored: other members that find the claim check this member's report.
         self.publish();
@@ -153,11 +192,12 @@ impl Manager {
             let result = match part {
                 Part::DatabasesAndUsers => match read_rights(&folder, &inputs.settings.schema, names) {
                     Ok((privileges, additions)) => {
-                        schema::make_with(&sql, &inputs, privileges, &additions).await
+                        schema::make(&sql, &inputs, privileges, &additions, on_created).await
                     }
                     Err(error) => return Event::SchemaApplied(part, hash, Err(error)),
                 },
                 Part::InitSql => schema::fill(&sql, run, &inputs).await,
+                Part::CheckDatabases => schema::check_databases(&sql, &inputs.settings).await,
             };
             Event::SchemaApplied(part, hash, result.map_err(|error| chain(&error)))
         });
@@ -235,6 +275,25 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_database_repeats_both_parts_unless_the_server_has_refused_it() {
+        let (mut schema, mut now) = (Schema::default(), Instant::now());
+        for part in [Part::DatabasesAndUsers, Part::InitSql].repeat(2) {
+            schema.applied(now, part, OLD, Ok(report("", &["refused"])));
+        }
+
+        for missing in [&[][..], &["refused"], &["refused", "dropped"]] {
+            assert_eq!(due(&schema, now, OLD), None);
+            now += CHECK_DATABASES_AFTER;
+            assert_eq!(due(&schema, now, OLD), Some(Part::CheckDatabases));
+            schema.applied(now, Part::CheckDatabases, OLD, Ok(report("", missing)));
+        }
+        for part in [Part::DatabasesAndUsers, Part::InitSql] {
+            assert_eq!(due(&schema, now, OLD), Some(part));
+            schema.applied(now, part, OLD, Ok(report("", &[])));
+        }
+    }
+
+    #[test]
     fn new_settings_are_checked_again_soon_and_then_rarely() {
         let (mut schema, mut now) = (Schema::default(), Instant::now());
         for hash in [OLD, NEW, OLD] {
@@ -242,7 +301,8 @@ mod tests {
                 assert_eq!(due(&schema, now, hash), Some(Part::DatabasesAndUsers));
                 schema.applied(now, Part::DatabasesAndUsers, hash, Ok(report("", &[])));
                 schema.applied(now, Part::InitSql, hash, Ok(report("", &[])));
-                assert_eq!(due(&schema, now + valid_for.saturating_sub(RETRY_AFTER), hash), None);
+                let just_before = now + valid_for.saturating_sub(RETRY_AFTER);
+                assert_eq!(due(&schema, just_before, hash), Some(Part::CheckDatabases));
                 now += valid_for;
             }
         }

@@ -150,6 +150,7 @@ fn statistics(response: &str) -> Option<Statistics> {
     let (proxy, name) = (column("pxname")?, column("svname")?);
     let (now, ever) = (column("scur")?, column("stot")?);
     let (status, check) = (column("status")?, column("check_status")?);
+    let failed = column("econ")?;
     let mut found = Statistics::default();
     for line in lines.filter(|line| !line.is_empty()) {
         let values: Vec<_> = line.split(',').collect();
@@ -166,6 +167,8 @@ fn statistics(response: &str) -> Option<Statistics> {
             found.queues |= value(proxy)? == POOL;
             continue;
         }
+        *found.failed_connections.entry(value(name)?.to_owned()).or_default() +=
+            value(failed)?.parse::<u64>().unwrap_or_default();
         found.servers.push(Server {
             backend: value(proxy)?.to_owned(),
             name: value(name)?.to_owned(),
@@ -230,10 +233,10 @@ mod tests {
 
     #[test]
     fn statistics_are_parsed_by_column_name() {
-        let response = "# pxname,svname,qcur,qmax,scur,smax,slim,stot,status,check_status,last_chk,\n\
-            members,shop-0,0,0,2,3,,9,UP,L7OK,,\nmembers,shop-1,0,0,0,0,,0,DOWN,L7STS,\"a, b\",\n\
-            writer,shop-0,0,0,1,1,,4,UP,,,\nwriter,waiting,0,0,1,1,,4,no check,,,\npool,FRONTEND,,,2,3,4000,9,OPEN,,,\n\
-            single-writer,FRONTEND,,,1,1,4000,4,OPEN,,,\nstatistics,FRONTEND,,,7,7,4000,70,OPEN,,,\n\n";
+        let response = "# pxname,svname,qcur,qmax,scur,smax,slim,stot,econ,status,check_status,last_chk,\n\
+            members,shop-0,0,0,2,3,,9,1,UP,L7OK,,\nmembers,shop-1,0,0,0,0,,0,0,DOWN,L7STS,\"a, b\",\n\
+            writer,shop-0,0,0,1,1,,4,2,UP,,,\nwriter,waiting,0,0,1,1,,4,5,no check,,,\npool,FRONTEND,,,2,3,4000,9,,OPEN,,,\n\
+            single-writer,FRONTEND,,,1,1,4000,4,,OPEN,,,\nstatistics,FRONTEND,,,7,7,4000,70,,OPEN,,,\n\n";
         let found = statistics(response).unwrap();
         assert_eq!((found.sessions, found.sessions_total), (3, 13));
         let seen: Vec<_> =
@@ -241,6 +244,7 @@ mod tests {
         assert_eq!(found.servers.iter().map(|s| s.refuses).collect::<Vec<_>>(), [false, true, false]);
         let (up, down) = (Routing::Up, Routing::Down);
         assert_eq!(seen, [("shop-0", up, true, 2), ("shop-1", down, true, 0), ("shop-0", up, false, 1)]);
+        assert_eq!(found.failed_connections, [("shop-0".into(), 3), ("shop-1".into(), 0)].into());
         assert!(!found.queues);
         let queueing = response.replace("writer,waiting", "members,waiting");
         assert!(statistics(&queueing).unwrap().queues);

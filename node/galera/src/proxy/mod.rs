@@ -5,6 +5,7 @@
 mod addresses;
 mod config;
 mod control;
+mod failures;
 mod haproxy;
 mod inputs;
 mod judge;
@@ -18,9 +19,9 @@ use std::path::PathBuf;
 pub use run::{Error, run};
 
 /// Port that balances clients over all members.
-pub const POOL_PORT: u16 = 3306;
-/// Port that sends all clients to a single member, the same one through every proxy.
-pub const WRITER_PORT: u16 = 3307;
+const POOL_PORT: u16 = 3300;
+/// Ports that send all clients to the writer: for the Services `NAME` and `NAME-writer`.
+const WRITER_PORTS: [u16; 2] = [3306, 3307];
 pub const STATS_PORT: u16 = 8404;
 
 #[derive(Clone, Debug)]
@@ -33,6 +34,6 @@ pub struct Options {
     pub run_dir: PathBuf,
     /// Path of the HAProxy program.
     pub haproxy: PathBuf,
-    /// Address for probes and metrics.
+    /// Address for probes and metrics. HAProxy listens on the same IP address.
     pub http: SocketAddr,
 }

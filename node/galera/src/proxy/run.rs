@@ -17,6 +17,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::addresses::Search;
 use super::config::{Config, POOL, WRITER, first_states, server_name};
 use super::control;
+use super::failures::Failures;
 use super::haproxy::{self, Files, Haproxy};
 use super::inputs::{self, Inputs};
 use super::state::{Server, State, Statistics};
@@ -111,6 +112,7 @@ struct Proxy {
     searches: JoinSet<Vec<(usize, IpAddr)>>,
     /// The servers to which an old worker's connections have been closed, by its PID.
     closed: BTreeMap<u32, BTreeSet<String>>,
+    failures: Failures,
     state: watch::Sender<State>,
 }
 
@@ -140,6 +142,7 @@ impl Proxy {
             refused: None,
             searches: JoinSet::new(),
             closed: BTreeMap::new(),
+            failures: Failures::default(),
             state,
         };
         proxy.save_addresses();
@@ -247,8 +250,17 @@ impl Proxy {
         Ok((seen, old.len()))
     }
 
-    /// Applies changed settings, and starts a search for members that are not up.
+    /// Announces failed connections, applies changed settings, and starts a search for members that are not up.
     async fn update(&mut self) {
+        if let Some((_, seen)) = &self.state.borrow().seen {
+            self.failures.announce(
+                &self.http,
+                &self.inputs.settings,
+                &self.addresses,
+                &seen.failed_connections,
+            );
+        }
+
         let result = match Inputs::read(&self.options.settings, &self.options.credentials) {
             Ok(inputs) => self.apply(inputs).await,
             Err(error) => Err(chain(&error)),
@@ -380,7 +392,9 @@ fn render(options: &Options, inputs: &Inputs, addresses: &[Option<IpAddr>], list
     let Inputs { settings, credentials } = inputs;
     let (credentials, run_dir) = (credentials.as_ref(), options.run_dir.as_path());
     let connections_max = connections_max();
-    Config { settings, addresses, credentials, run_dir, threads, connections_max, listens }.render()
+    let listen_address = options.http.ip();
+    Config { settings, addresses, credentials, run_dir, listen_address, threads, connections_max, listens }
+        .render()
 }
 
 /// HAProxy does not start if this is more than the limit of open files allows. Each connection needs two.

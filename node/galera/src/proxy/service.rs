@@ -153,8 +153,10 @@ mod tests {
     /// The proxy is serving. One of its two members is down.
     fn serving() -> State {
         let servers = vec![server("shop-0", Routing::Up), server("shop-1", Routing::Down)];
-        let seen =
-            Some((Instant::now(), Statistics { servers, sessions: 7, sessions_total: 9, queues: false }));
+        let seen = Some((
+            Instant::now(),
+            Statistics { servers, sessions: 7, sessions_total: 9, ..Statistics::default() },
+        ));
         State { listens: true, seen, reloads: 2, ..State::default() }
     }
 

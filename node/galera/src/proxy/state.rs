@@ -1,5 +1,6 @@
 //! The state of HAProxy and its servers, for `/status`, probes and metrics.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use serde::Serialize;
@@ -43,6 +44,8 @@ pub(super) struct Statistics {
     pub(super) sessions_total: u64,
     /// New connections wait while no member accepts them.
     pub(super) queues: bool,
+    /// By member: the clients for which the last retry has failed to connect to it, since the worker started.
+    pub(super) failed_connections: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -110,16 +110,14 @@ fn is_temporary(code: u16, message: &str) -> bool {
 
 /// Creates databases and users. Reports each statement that the server rejects, and continues. Executes only what is
 /// needed, because every DDL statement blocks the whole cluster for a moment.
-pub async fn make(sql: &Sql, inputs: &Inputs) -> Result<SchemaReport, Interrupted> {
-    make_with(sql, inputs, None, &Additions::default()).await
-}
-
-/// Like [`make`], with the privileges that the settings cannot express.
-pub(crate) async fn make_with(
+///
+/// `privileges`: those that the settings cannot express. `on_created` gets the names of the new databases, if there are any.
+pub(crate) async fn make(
     sql: &Sql,
     inputs: &Inputs,
     privileges: Option<Privileges>,
     additions: &Additions,
+    on_created: impl FnOnce(Vec<String>),
 ) -> Result<SchemaReport, Interrupted> {
     if privileges.as_ref().is_some_and(|it| it.schema != inputs.settings.schema) {
         return Err(Interrupted::OldSettings);
@@ -135,12 +133,15 @@ pub(crate) async fn make_with(
     session.record_revision(inputs.revision).await?;
     Account::Reader.create(sql).await?;
     let settings = &inputs.settings;
-    for (index, database) in settings.databases.iter().enumerate() {
-        if !session.has_database(&database.name).await? {
-            session.forget_database(&database.name).await?;
-            let create = format!("CREATE DATABASE IF NOT EXISTS {}", identifier(&database.name));
-            session.execute(&format!("spec.databases[{index}].name"), create).await?;
+    let mut created = Vec::new();
+    for (field, name) in session.missing_databases(settings).await? {
+        session.forget_database(name).await?;
+        if session.execute(&field, format!("CREATE DATABASE IF NOT EXISTS {}", identifier(name))).await? {
+            created.push(name.to_owned());
         }
+    }
+    if !created.is_empty() {
+        on_created(created);
     }
     session.limit_code_for_new_users(sql, settings, &privileges, additions).await?;
     for (index, (user, password)) in settings.users.iter().zip(&inputs.passwords).enumerate() {
@@ -149,6 +150,15 @@ pub(crate) async fn make_with(
         session.apply_user(index, user, password.as_ref(), privileges, &extra).await?;
     }
     session.drop_removed_users(&settings.users).await?;
+    Ok(session.finish(settings).await)
+}
+
+/// Reports a fault for each database that does not exist, with the field under which [`make`] would report it.
+pub(crate) async fn check_databases(sql: &Sql, settings: &Settings) -> Result<SchemaReport, Interrupted> {
+    let mut session = Session { connection: sql.connect().await?, faults: Vec::new() };
+    for (field, _) in session.missing_databases(settings).await? {
+        session.add_fault(field, "", "the database does not exist".to_owned());
+    }
     Ok(session.finish(settings).await)
 }
 
@@ -259,6 +269,20 @@ impl Session {
             }
             Err(Failure::Interrupted(error)) => Err(error),
         }
+    }
+
+    /// The field and the name of each.
+    async fn missing_databases<'a>(
+        &mut self,
+        settings: &'a Settings,
+    ) -> Result<Vec<(String, &'a str)>, Interrupted> {
+        let mut missing = Vec::new();
+        for (index, Database { name, .. }) in settings.databases.iter().enumerate() {
+            if !self.has_database(name).await? {
+                missing.push((format!("spec.databases[{index}].name"), name.as_str()));
+            }
+        }
+        Ok(missing)
     }
 
     async fn has_database(&mut self, database: &str) -> Result<bool, Interrupted> {
