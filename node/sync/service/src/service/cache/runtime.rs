@@ -43,6 +43,7 @@
 //! | structure, head | a large collection keeps its elements in a structure; its value is only a head, without them |
 //! | log | the Raft log of a partition, and the state that it has built |
 //! | durable, evictable | a durable key is in the log; an evictable key is only in memory, and may be lost |
+//! | durable until a TTL | with one partition: the key is durable only because it has no TTL, and evictable when it gets one |
 //! | declared | the key matches `cache.durableKeys` or `cache.evictableKeys` |
 //! | room, reserve | the bytes that the durable keys of a partition may use, and the extra bytes for some of them |
 //! | fill | a `SET NX` that stores cached data instead of taking a lock: see [`quartet_redis::purpose::Fills`] |
@@ -222,6 +223,34 @@ impl Runtime {
         taken
     }
 
+    /// The values of all keys at one moment, if this member can read each without waiting. A run recalls the lines of all
+    /// its keys before it changes one, so these values never show half of it.
+    pub(in crate::service) fn held_values(&self, keys: &[&str]) -> Option<Vec<Bytes>> {
+        let partitions = self.0.shell.groups()?;
+        let mut state = self.0.state();
+        let now = clock::now();
+        let read = |key: &&str| {
+            if let Some(value) = state.cache.hit(now, key) {
+                return Some(value);
+            }
+            // A line that is due for renewal is no hit. Its renewal accepts no new value, because nobody has memory for one.
+            match state.cache.get_up_to(
+                now,
+                partition_of(key, partitions).into(),
+                key,
+                Some(0),
+                Duration::ZERO,
+            ) {
+                Response::Done(Outcome::Found(found)) => Some(found.value),
+                _ => None,
+            }
+        };
+        let values = keys.iter().map(read).collect();
+
+        self.run_effects(state);
+        values
+    }
+
     pub(in crate::service) async fn get(&self, key: &str, bytes_max: usize) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
         match self.request(partition, key, Access::Read(bytes_max)).await {
@@ -259,6 +288,7 @@ impl Runtime {
 
     /// The requests take effect in any order. Those for one member travel together.
     pub(in crate::service) async fn request_all(&self, requests: Vec<Request<'_>>) -> Vec<Outcome> {
+        let times_out_at = clock::now() + TIMEOUT;
         let submitted = self.submit_all(requests);
 
         let mut outcomes = Vec::with_capacity(submitted.len());
@@ -269,7 +299,7 @@ impl Runtime {
                     // The sender is dropped if the member's data was reset.
                     let outcome = receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown));
                     if let Some(scope) = scope {
-                        scope.record(&self.0.shell, failure_of_cluster(&outcome));
+                        scope.record(&self.0.shell, failure_of_cluster(&outcome, times_out_at));
                     }
                     outcome
                 }
@@ -295,6 +325,10 @@ impl Runtime {
     /// None while the number of partitions is not known.
     pub(in crate::service) fn partition(&self, key: &str) -> Option<u32> {
         self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
+    }
+
+    pub(in crate::service) fn has_one_partition(&self) -> bool {
+        self.0.shell.groups() == Some(1)
     }
 
     pub(in crate::service) fn value_bytes_max(&self) -> usize {
@@ -370,10 +404,13 @@ impl Inner {
     }
 }
 
-/// None for any answer of the key's home, even a refusal.
-fn failure_of_cluster(outcome: &Outcome) -> Option<wire::Failure> {
+/// None for any answer of the key's home, even a refusal. `Unavailable` before the timeout is such an answer: the request
+/// has too little time left, as after waiting behind slow scripts.
+fn failure_of_cluster(outcome: &Outcome, times_out_at: Duration) -> Option<wire::Failure> {
     match outcome {
-        Outcome::Failed(Failure::Unavailable) => Some(wire::Failure::Unavailable),
+        Outcome::Failed(Failure::Unavailable) if clock::now() >= times_out_at => {
+            Some(wire::Failure::Unavailable)
+        }
         Outcome::Failed(Failure::Unknown) => Some(wire::Failure::Unknown),
         _ => None,
     }
