@@ -47,7 +47,7 @@ pub(super) async fn measure(
     for (name, shards) in LAYOUTS {
         // Outlives the database, which needs it to stop.
         let mut link = Link::default();
-        let layout = Layout { shards, instances: 1, is_secured: false };
+        let layout = Layout::without_replicas(shards);
         let own_folder = folder.join(format!("distant-{shards}"));
         let database = Database::start_behind(node, &own_folder, layout, &mut link).await?;
 

@@ -33,9 +33,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
 }
 
 async fn measure(node: &Path, folder: &Path, progress: &Progress) -> Result<Value> {
-    let start = |name, shards| {
-        Database::start(node, &folder.join(name), Layout { shards, instances: 1, is_secured: false })
-    };
+    let start = |name, shards| Database::start(node, &folder.join(name), Layout::without_replicas(shards));
     let whole = start("whole", 1)?;
     let one = System { name: "one server", ..System::router("", &whole).direct().await? };
     let sharded = start("sharded", 2)?;

@@ -44,7 +44,7 @@ pub(super) async fn measure(
         Postgres::create(&["--auth=trust"], "CREATE ROLE app LOGIN\nCREATE DATABASE app OWNER app\n");
     let server = template.start(&["fsync=on"]);
     let start = |shards| {
-        let layout = Layout { shards, instances: 1, is_secured: false };
+        let layout = Layout::without_replicas(shards);
         Database::start(node, &folder.join(format!("migrations-{shards}")), layout)
     };
     let (whole, sharded) = (start(1)?, start(2)?);

@@ -1,7 +1,7 @@
 //! The router of a ShardedDatabase, with and without TLS, compared with PgBouncer and with direct connections, as
 //! processes on this machine.
 //!
-//! Each shard has an asynchronous replica.
+//! Each shard has a synchronous replica, as by default. One more database shows what `mode: async` saves.
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
 mod cpu_limit;
@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use quartet_client::database::Mode;
 use quartet_test_support::Process;
 use quartet_test_support::sharded::PASSWORD;
 use serde_json::{Value, json};
@@ -133,7 +134,7 @@ pub(super) async fn in_folder(measure: impl AsyncFnOnce(&Path) -> Result<Value>)
 }
 
 async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progress) -> Result<Value> {
-    let layout = Layout { shards: 2, instances: 2, is_secured: false };
+    let layout = Layout { instances: 2, ..Layout::without_replicas(2) };
     let plain = Database::start(node, &folder.join("plain"), layout)?;
     let router = System::router("router", &plain);
     let direct = router.direct().await?;
@@ -145,7 +146,9 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
     let secured = System::router("router with TLS", &secured);
     let whole = Database::start(node, &folder.join("whole"), Layout { shards: 1, ..layout })?;
     let whole = System::router("router with one shard", &whole);
-    for system in [&router, &secured, &whole] {
+    let asynchronous = Database::start(node, &folder.join("async"), Layout { mode: Mode::Async, ..layout })?;
+    let asynchronous = System::router("router with mode: async", &asynchronous);
+    for system in [&router, &secured, &whole, &asynchronous] {
         until("all shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;
         until("the replicas", START_DEADLINE, async || system.check_replicas().await).await?;
     }
@@ -159,12 +162,12 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
         progress.note(&result.to_string());
     }
     router.sql(&TABLES.replace('@', "plain")).await?;
-    for system in [&router, &secured, &whole] {
+    for system in [&router, &secured, &whole, &asynchronous] {
         for sql in [FILL_DATA, &TABLES.replace('@', "sharded"), "VACUUM ANALYZE"] {
             system.sql(sql).await?;
         }
     }
-    let systems = [direct, bouncer, whole, router, secured];
+    let systems = [direct, bouncer, whole, router, secured, asynchronous];
     for (name, script, options) in WORKLOADS.into_iter().filter(|(name, ..)| wanted.contains(name)) {
         // Fills the pools.
         for system in &systems {

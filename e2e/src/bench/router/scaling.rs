@@ -29,7 +29,7 @@ END;
 pub(super) async fn measure(node: &Path, folder: &Path) -> Result<Value> {
     let mut rows = Vec::new();
     for (name, shards) in LAYOUTS {
-        let layout = Layout { shards, instances: 1, is_secured: false };
+        let layout = Layout::without_replicas(shards);
         let database = Database::start(node, &folder.join(format!("scaling-{shards}")), layout)?;
         let system = System::router(name, &database);
         until("all shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;

@@ -20,6 +20,7 @@ pub(super) struct Layout {
     pub(super) shards: usize,
     /// The number of instances of each shard, with its primary.
     pub(super) instances: usize,
+    pub(super) mode: Mode,
     /// TLS is required of clients, and is mutual between the router and the shards.
     pub(super) is_secured: bool,
 }
@@ -86,12 +87,17 @@ impl Database {
 }
 
 impl Layout {
+    /// Without TLS, like the servers that it is compared with.
+    pub(super) fn without_replicas(shards: usize) -> Self {
+        Self { shards, instances: 1, mode: Mode::default(), is_secured: false }
+    }
+
     /// With the rules for the tables of all benchmarks, and the product's default parameters.
     fn with_tables(self) -> Result<sharded::Layout> {
         let mut layout = sharded::Layout {
             pool_shares: 1,
             shards: vec![self.instances; self.shards],
-            mode: Mode::Async,
+            mode: self.mode,
             init_sql: "",
             parameters: [].into(),
             ..sharded::Layout::default()

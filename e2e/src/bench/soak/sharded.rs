@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use quartet_client::database::Mode;
 use quartet_test_support::sharded::{Layout, Manager, PASSWORD, Router};
 use quartet_test_support::{MEMBERS, Place, loopback};
 use serde_json::json;
@@ -17,7 +16,6 @@ pub(super) fn start(place: &Place) -> Result<Cluster> {
     let layout = Layout {
         routers: MEMBERS,
         shards: vec![2, 2],
-        mode: Mode::Async,
         init_sql: "CREATE TABLE items (id bigint PRIMARY KEY, value text)",
         tables: serde_json::from_value(json!([{"table": "items", "column": "id", "hash": {}}]))?,
         parameters: [].into(),
