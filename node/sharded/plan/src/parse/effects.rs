@@ -21,7 +21,7 @@ impl Effects {
     pub const SETTING: Self = Self(16);
     /// May do anything: it builds a statement at run time, or its code cannot be read.
     pub const DYNAMIC: Self = Self(32);
-    /// Changes a setting whose name it computes.
+    /// Changes a setting whose name it computes. If the value can outlast the transaction, it has [`Self::HIDDEN_STATE`] too.
     pub const UNNAMED_SETTING: Self = Self(64);
     /// Leaves state on the connection that PostgreSQL does not show.
     pub const HIDDEN_STATE: Self = Self(128);

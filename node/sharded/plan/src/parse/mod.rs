@@ -4,6 +4,7 @@ pub(crate) mod action;
 pub(crate) mod block;
 mod cancel;
 pub(crate) mod clock;
+mod computed_settings;
 pub(crate) mod depth;
 pub(crate) mod effects;
 pub(crate) mod explain;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::parse::computed_settings;
 use crate::parse::effects::Effects;
 use crate::parse::tokens::{spelled, tokens};
 
@@ -59,7 +60,7 @@ pub(crate) fn own_effects(body: &str, settings: &mut BTreeSet<String>) -> Effect
             }
         }
     }
-    effects | unnamed_settings(body) | commands(body)
+    effects | computed_settings::effects(body) | commands(body)
 }
 
 /// Strings do not count: they need EXECUTE to become DDL, and cannot end a transaction.
@@ -72,23 +73,6 @@ fn commands(body: &str) -> Effects {
         _ => Effects::default(),
     };
     spelled(&body.to_lowercase()).windows(2).map(of).collect()
-}
-
-/// Looks for `set_config` with anything but a constant as the name.
-fn unnamed_settings(body: &str) -> Effects {
-    let is_constant = |call: &str| {
-        let argument = call.trim_start().strip_prefix('(')?.trim_start().strip_prefix('\'')?;
-        let rest = argument.split_once('\'')?.1.trim_start();
-        Some(rest.trim_start_matches("::text").starts_with(','))
-    };
-    let is_call = |rest: &&str| rest.trim_start().starts_with('(');
-    let body = body.to_lowercase();
-    let mut calls = body.split("set_config").skip(1).filter(is_call);
-    if calls.all(|call| is_constant(call) == Some(true)) {
-        Effects::default()
-    } else {
-        Effects::UNNAMED_SETTING
-    }
 }
 
 /// The first name, which may contain dots.

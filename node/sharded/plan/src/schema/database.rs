@@ -275,7 +275,10 @@ impl Schema {
         let is_computed = scan.computes_setting || effects.has_any(Effects::UNNAMED_SETTING);
         if is_computed && self.shards > 1 {
             let why = "a setting whose name is computed cannot be passed on to the other shards";
-            return Err(SqlError::unsupported(why, "Use SET, or set_config() with a constant as the name."));
+            return Err(SqlError::unsupported(
+                why,
+                "Write the whole name in SET, or give it to set_config() as a constant.",
+            ));
         }
         Ok(())
     }

@@ -316,3 +316,42 @@ fn a_session_keeps_the_defaults_of_its_start_on_all_shards() {
         }
     });
 }
+
+#[test]
+fn a_setting_whose_name_a_function_computes_stays_with_its_client_or_is_refused() {
+    shared().block_on(async {
+        let setters = "CREATE FUNCTION enter(name text, value int) RETURNS void LANGUAGE plpgsql
+              AS $$BEGIN EXECUTE format('SET app.%I = %L', name, value); END$$;
+            CREATE FUNCTION visit(name text, value int) RETURNS void LANGUAGE plpgsql
+              AS $$BEGIN EXECUTE format('SET LOCAL app.%I = %L', name, value); END$$";
+        let policy = "CREATE TABLE notes AS SELECT generate_series(1, 9) AS tenant;
+            CREATE POLICY own ON notes USING (coalesce(nullif(current_setting('app.' || 'tenant', true), '')::int = tenant, true));
+            ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
+        let whole = Cluster::over(vec![Server::start()], |settings| {
+            (settings.shards, settings.routers) = (1, 5);
+            settings.tables.clear();
+            settings.reference_tables.clear();
+        })
+        .await;
+        let tenant = whole.client().await;
+        run(&tenant, &format!("{setters}; {policy}")).await;
+        run(&tenant, "SELECT enter('tenant', 7)").await;
+
+        let mut others = Vec::new();
+        for _ in 0..CLIENTS {
+            let other = whole.client().await;
+            run(&other, "SELECT visit('tenant', 1)").await;
+            others.push(other);
+        }
+        let rows = tenant.query("TABLE notes", &[]).await.unwrap();
+        assert_eq!(rows.iter().map(|row| row.get(0)).collect::<Vec<i32>>(), [7]);
+        assert_eq!(whole.metric("router_pool_sessions{state=\"pinned\"}"), 1);
+
+        let sharded = Cluster::start().await;
+        let client = sharded.client().await;
+        run(&client, setters).await;
+        for sql in ["SELECT enter('tenant', 7)", "SELECT visit('tenant', 7)"] {
+            assert_eq!(refused(&client, sql).await, "0A000");
+        }
+    });
+}
