@@ -220,7 +220,8 @@ async fn readable(cluster: &Cluster, user: &str) -> Vec<&'static str> {
     let mut found = Vec::new();
     for database in ["app", SECOND, "third"] {
         let may_read = until("the query is answered or denied", async || {
-            match connect(cluster, user, database).await.ok()?.batch_execute("TABLE data").await {
+            let read = async { connect(cluster, user, database).await?.batch_execute("TABLE data").await };
+            match read.await {
                 Ok(()) => Some(true),
                 Err(error) => (error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)).then_some(false),
             }

@@ -42,6 +42,7 @@ async fn a_router_checks_the_user_and_the_database_that_postgres_would_take() {
     for shard in 0..2 {
         edit(&cluster, &format!("database-{shard}.json"), |settings| {
             settings["databases"].as_array_mut().unwrap().push(json!({"name": longest}));
+            settings["users"].as_array_mut().unwrap().push(json!({"name": OWNER, "database": longest}));
             log_all_statements(settings);
         });
     }

@@ -22,6 +22,7 @@ use super::{ConnectionKey, Connections};
 use crate::session::client::Client;
 use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::Usage;
+use crate::shards::rights;
 
 /// Whether the session has state that cannot move, and the number of prepared statements.
 const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()) \
@@ -183,8 +184,7 @@ impl Connections {
         if is_dynamic {
             leftovers.add_names(&statement.text);
         }
-        leftovers.is_hidden |=
-            scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING | Effects::HIDDEN_STATE);
+        leftovers.is_hidden |= scan.computes_setting || plan.effects.has_any(Effects::HIDDEN_STATE);
 
         if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
             leftovers.used_sequence = Some(SequenceUse::Running);
@@ -325,16 +325,17 @@ impl Connections {
     }
 }
 
-/// The server's limit of connections, all that PostgreSQL checks at this login, and its [`Defaults`].
+/// The server's limit of connections, all that is checked at this login, and its [`Defaults`].
 async fn login_facts(admin: &mut ServerConnection, user: &str, database: &str) -> Result<Vec<Vec<String>>> {
     if !admin.prepared.contains(&LOGIN_FACTS) {
         let sql = format!(
             "PREPARE q{LOGIN_FACTS} (name, name) AS \
              SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
                (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
-                has_database_privilege(r.oid, d.oid, 'CONNECT'), \
+                has_database_privilege(r.oid, d.oid, 'CONNECT'), {}, \
                 ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
              FROM pg_roles r, pg_database d WHERE rolname = $1 AND datname = $2",
+            rights::admits_owner("r.oid", "d"),
             Defaults::query("r.oid", "d.oid"),
         );
         admin.query(&sql).await?;

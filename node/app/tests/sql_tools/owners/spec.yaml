@@ -1,0 +1,1 @@
+databases: [{name: shop}, {name: payroll}]
