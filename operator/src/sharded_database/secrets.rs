@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::{additions, database::INTERNAL_USER, rights};
+use quartet_client::{additions, database::INTERNAL_USER, login::Login, rights};
 use quartet_console::fleet::ACTIVITY_USER;
 use quartet_crds::sharded_database::User;
 
@@ -84,23 +84,25 @@ pub fn of_users(valid: &Valid, seen: &Observed, fresh: &str) -> Vec<Secret> {
                 password = text(quartet_input::text::line(&String::from_utf8_lossy(&password.0)));
             }
             let host = format!("{}.{}.svc", parent.name, parent.namespace);
-            let uri = uri(user, &password, &host);
+            let written = String::from_utf8_lossy(&password.0).into_owned();
+            let login = Login {
+                user: &user.name,
+                password: quartet_input::text::line(&written),
+                host: &host,
+                port: POSTGRES_PORT,
+                database: &user.database,
+            };
             let data = [
                 ("username", text(&user.name)),
                 (PASSWORD, password),
                 ("host", text(&host)),
                 ("port", text(&POSTGRES_PORT.to_string())),
                 ("database", text(&user.database)),
-                ("uri", text(&uri)),
+                ("uri", text(&login.postgres_uri())),
+                ("jdbc-uri", text(&login.postgres_jdbc_uri())),
             ];
             let data = data.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
             Some(secret(parent, name.clone(), data, seen.own_secrets.get(&name)))
         })
         .collect()
-}
-
-fn uri(user: &User, password: &ByteString, host: &str) -> String {
-    let password = String::from_utf8_lossy(&password.0);
-    let password = quartet_input::text::in_url(quartet_input::text::line(&password));
-    format!("postgresql://{}:{password}@{host}:{POSTGRES_PORT}/{}", user.name, user.database)
 }

@@ -29,7 +29,9 @@ mod dump;
 mod jdbc;
 #[cfg(feature = "long")]
 mod node_postgres;
+mod owners;
 mod pgbench;
 mod psql;
 mod psycopg;
 mod sqlalchemy;
+mod uris;

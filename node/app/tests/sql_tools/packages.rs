@@ -1,5 +1,6 @@
 //! Runs a tool's scripts in its folder.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use quartet_test_support::installed::{installed, node_modules, python, run};
@@ -24,14 +25,18 @@ impl Database {
 
     /// The argument to add is a source file.
     pub(crate) fn java(&self, tool: &str) -> Command {
-        let jars = installed(&folder(tool).join("jars.txt"), |list, into| {
-            for jar in std::fs::read_to_string(list).unwrap().split_whitespace() {
-                let options = [format!("-Dartifact={jar}"), format!("-DoutputDirectory={}", into.display())];
-                run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY]).args(options).current_dir(into));
-            }
-        });
         let mut java = self.command("java");
-        java.current_dir(folder(tool)).arg("-XX:TieredStopAtLevel=1").arg("-cp").arg(jars.join("*"));
+        java.current_dir(folder(tool)).arg("-XX:TieredStopAtLevel=1").arg("-cp").arg(class_path(tool));
         java
     }
+}
+
+pub(crate) fn class_path(tool: &str) -> PathBuf {
+    let jars = installed(&folder(tool).join("jars.txt"), |list, into| {
+        for jar in std::fs::read_to_string(list).unwrap().split_whitespace() {
+            let options = [format!("-Dartifact={jar}"), format!("-DoutputDirectory={}", into.display())];
+            run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY]).args(options).current_dir(into));
+        }
+    });
+    jars.join("*")
 }

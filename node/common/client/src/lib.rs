@@ -17,6 +17,7 @@ mod guard;
 pub mod import;
 pub mod journal;
 pub mod lock;
+pub mod login;
 pub mod manager;
 pub mod moves;
 pub mod parameters;

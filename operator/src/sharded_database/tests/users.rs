@@ -93,6 +93,10 @@ fn a_given_password_gets_a_connection_secret_unless_its_name_is_taken() {
     let app = secret(&planned(&store, &seen), "store-app");
     assert_eq!(text(&app, "password"), "p@ss");
     assert_eq!(text(&app, "uri"), "postgresql://app:p%40ss@store.default.svc:5432/app");
+    assert_eq!(
+        text(&app, "jdbc-uri"),
+        "jdbc:postgresql://store.default.svc:5432/app?user=app&password=p%40ss"
+    );
     seen.user_secrets.insert("store-app".into(), Secret::default());
     assert!(!children(&planned(&store, &seen), ObjectKind::Secret).contains(&"store-app"));
 }
