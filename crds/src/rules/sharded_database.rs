@@ -70,8 +70,9 @@ fn users_and_databases_have_names_that_postgresql_takes() {
 }
 
 #[test]
-fn synchronous_replication_needs_a_replica() {
-    KIND.refuses(&json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}), "needs replicasPerShard");
+fn synchronous_replication_needs_no_replica() {
+    KIND.accepts(&json!({"replicasPerShard": 0}));
+    KIND.accepts(&json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}));
 }
 
 #[test]

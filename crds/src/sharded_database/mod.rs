@@ -66,8 +66,6 @@ const KEEPS_STREAMS: &str = "(has(self.replication.keepChangeStreams) && self.re
         "!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))"
     ).message("users: database must be one of databases"),
     validation = Access::also_databases_rule(),
-    validation = Rule::new("self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1")
-        .message("replication.mode sync needs replicasPerShard of at least 1"),
     validation = Rule::new(format!("!{KEEPS_STREAMS} || self.replicasPerShard >= 1"))
         .message("replication.keepChangeStreams needs replicasPerShard of at least 1"),
     validation = Rule::new(format!("!{KEEPS_STREAMS} || self.version != '15'"))
@@ -227,8 +225,8 @@ impl AsMut<CommonSpec> for ShardedDatabaseSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationSpec {
-    /// `async`: a failover can lose the last writes. `sync`: a write is confirmed when a replica has it on disk, too,
-    /// which needs at least one replica per shard.
+    /// `sync`: a write is confirmed when a replica has it on disk, too, so a failover loses none. Without a replica, the primary
+    /// confirms writes alone. `async`: commits are faster, and a failover can lose the last writes.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub mode: ReplicationMode,
     /// How much later replicas show a write, up to 1h. They receive it at once.
@@ -256,9 +254,9 @@ impl Default for ReplicationSpec {
 #[serde(rename_all = "lowercase")]
 pub enum ReplicationMode {
     /// A write is confirmed when the primary has it on disk. If the primary is lost, the last writes can be lost.
-    #[default]
     Async,
     /// A write is confirmed when a replica has it on disk, too.
+    #[default]
     Sync,
 }
 
@@ -387,7 +385,8 @@ pub struct Database {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 63)))]
     pub extensions: Vec<String>,
-    /// The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes. Immutable.
+    /// The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes.
+    /// With `C` or `POSIX`, only ASCII letters have a case. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub locale: Option<String>,

@@ -62,6 +62,28 @@ async fn a_restarted_replica_with_the_newest_writes_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn by_default_a_replica_that_missed_confirmed_rows_is_not_promoted() {
+    let mut cluster = Cluster::start(Layout::default()).await;
+    let (primary, term) = (cluster.primary(0).await, cluster.term(0).await);
+    let replica = 1 - primary;
+    cluster.shards[0][replica].kill();
+    let confirmed = insert(&cluster.session().await, 0..500).await;
+    cluster.shards[0][primary].kill();
+
+    cluster.shards[0][replica].start();
+    let waits = |shard: &ShardOverview| {
+        let report = &shard.instances[replica].report;
+        let has_reported = shard.term > term && report.term == shard.term && report.promotable;
+        (has_reported && shard.reason.contains("may have")).then_some(())
+    };
+    cluster.until(0, "it does not wait for the primary", waits).await;
+
+    cluster.shards[0][primary].start();
+    cluster.streaming().await;
+    nothing_is_lost(&confirmed, &cluster.rows(0, replica).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_hands_over_still_waits_for_its_replica() {
     // With a delay, the primary does not wait for the replay of its last write first.
     let mut cluster =

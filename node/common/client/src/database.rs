@@ -65,9 +65,9 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    #[default]
     Async,
     /// A write is acknowledged when a standby has it, too.
+    #[default]
     Sync,
 }
 

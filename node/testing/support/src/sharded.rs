@@ -59,7 +59,7 @@ impl Default for Layout {
             routers: 1,
             pool_shares: 3,
             shards: vec![2],
-            mode: Mode::Sync,
+            mode: Mode::default(),
             apply_delay: Duration::ZERO,
             init_sql: "CREATE TABLE data (id bigint PRIMARY KEY)",
             tables: Vec::new(),

@@ -184,7 +184,6 @@ mod tests {
             (valid.replace("name: a", "name: My_Store"), "metadata.name must be a DNS label"),
             (manifest("{version: 15}"), "spec.version: Invalid value: \"integer\": must be of type string"),
             (manifest("{storage: {size: [1]}}"), "spec.storage.size: Invalid value: \"array\""),
-            (manifest("{replicasPerShard: 0, replication: {mode: SYNC}}"), "replicasPerShard"),
             (manifest("{users: [{name: a}]}"), "spec.users[0].database: Required value"),
             (manifest("{databases: [{name: a}, {name: a}]}"), "spec.databases[1]: Duplicate value"),
             (manifest("{referenceTables: ['']}"), "spec.referenceTables[0]: should have at least 1"),
