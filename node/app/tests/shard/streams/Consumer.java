@@ -14,6 +14,8 @@ public class Consumer {
             connector.class=io.debezium.connector.postgresql.PostgresConnector
             offset.storage.file.filename=offsets
             offset.flush.interval.ms=0
+            heartbeat.interval.ms=100
+            provide.transaction.metadata=true
             database.hostname=127.0.0.1
             database.user=cdc
             database.password=secret
@@ -24,7 +26,11 @@ public class Consumer {
             """));
         settings.setProperty("database.port", arguments[0]);
         DebeziumEngine.create(Connect.class).using(settings)
-            .notifying(event -> System.out.println("row " + ((Struct) event.value().key()).get("id")))
+            .notifying(event -> {
+                if (event.value().topic().equals("store.public.data")) {
+                    System.out.println("row " + ((Struct) event.value().key()).get("id"));
+                }
+            })
             .build().run();
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quartet_test_support::installed::{java_arguments, tests_folder};
-use quartet_test_support::{Process, WAIT_TIMEOUT, free_ports, until_true, within};
+use quartet_test_support::{Process, WAIT_TIMEOUT, free_ports, until, until_true, within};
 
-use super::{GAP, create_slot, publish, replicate};
+use super::{create_slot, publish, replicate};
 use crate::shard::cluster::{Cluster, Layout};
 use crate::shard::elections::insert;
 use crate::shard::space::Small;
@@ -36,20 +36,35 @@ async fn debezium_continues_after_its_crash_and_gets_an_error_after_a_failover()
     cluster.start_all().await;
     publish(&cluster).await;
     let mut consumer = debezium(&cluster, port);
-    for first in [0, 20] {
-        insert(&cluster.session().await, first..first + 10).await;
-        consumer.start();
-        logs(&consumer, |log| rows(log) == (0..first + 10).collect()).await;
-        insert(&cluster.session().await, first + 10..first + 20).await;
-        logs(&consumer, |log| rows(log) == (0..first + 20).collect()).await;
-        consumer.kill();
-    }
-    insert(&cluster.session().await, 40..50).await;
+    insert(&cluster.session().await, 0..10).await;
+    consumer.start();
+    logs(&consumer, |log| rows(log) == (0..10).collect()).await;
+
+    // It saves the end of a commit, and the next row of an open transaction has the same position.
+    let open = cluster.session().await;
+    open.batch_execute("BEGIN").await.unwrap();
+    insert(&open, 10..15).await;
+    let primary = cluster.shards[0][cluster.primary(0).await].superuser().await.unwrap();
+    let before: String =
+        primary.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await.unwrap().get(0);
+    insert(&cluster.session().await, 15..16).await;
+    insert(&open, 16..21).await;
+    logs(&consumer, |log| rows(log).contains(&15)).await;
+    let is_saved = "SELECT FROM pg_replication_slots WHERE slot_name = 'debezium' AND confirmed_flush_lsn > $1::text::pg_lsn";
+    until("its position is saved", async || primary.query_one(is_saved, &[&before]).await.ok()).await;
+    consumer.kill();
+    open.batch_execute("COMMIT").await.unwrap();
+    consumer.start();
+    logs(&consumer, |log| rows(log) == (0..21).collect()).await;
+    consumer.kill();
+
+    insert(&cluster.session().await, 21..30).await;
     let old = cluster.primary(0).await;
     cluster.shards[0][old].kill();
     cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
     consumer.start();
-    logs(&consumer, |log| log.contains(GAP)).await;
+    // It finds its slot missing before it sends a command that the router could refuse.
+    logs(&consumer, |log| log.contains("Last recorded offset is no longer available on the server")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
