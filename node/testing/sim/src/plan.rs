@@ -41,11 +41,11 @@ impl Plan {
             0..=6 => 3,
             _ => 5,
         };
-        let groups = match profile.work {
+        let groups = profile.groups.unwrap_or_else(|| match profile.work {
             Work::Naming | Work::Topology => 1,
             Work::Queues if profile.protocol.is_some() => 1,
             Work::Registers | Work::Locks | Work::Queues => u16::try_from(rng.between(1, 3)).unwrap_or(1),
-        };
+        });
         let tick = Duration::from_millis(rng.between(50, 100));
         let raft = Settings {
             election_ticks: u32::try_from(rng.between(4, 10)).unwrap_or(4),

@@ -43,6 +43,8 @@ pub struct Profile {
     pub(crate) churn: bool,
     /// Whether members have caches, which have their own clients.
     pub(crate) caches: bool,
+    /// The number of Raft groups. None: the work decides, and most kinds have 1 to 3.
+    pub(crate) groups: Option<u16>,
 }
 
 impl Profile {
@@ -60,6 +62,7 @@ const CALM: Profile = Profile {
     single_member: false,
     churn: false,
     caches: false,
+    groups: None,
 };
 const LOCKS: Profile = Profile { name: "locks-calm", work: Work::Locks, ..CALM };
 const QUEUES: Profile = Profile { name: "queues-calm", work: Work::Queues, ..CALM };
@@ -132,6 +135,7 @@ pub const PROFILES: &[Profile] = &[
     Profile { name: "queues-disks", faults: DISKS, ..QUEUES },
     Profile { name: "queues-slow", faults: INTERRUPTIONS, network: Quality::Slow, ..QUEUES },
     Profile { name: "queues-chaos", faults: EVERYTHING, network: Quality::Poor, ..QUEUES },
+    Profile { name: "queues-eight-groups", faults: INTERRUPTIONS, groups: Some(8), ..QUEUES },
     Profile { name: "sqs-crashes", faults: CRASHES, single_member: true, ..SQS },
     Profile { name: "sqs-chaos", faults: EVERYTHING, network: Quality::Poor, ..SQS },
     Profile { name: "redis-crashes", faults: CRASHES, single_member: true, ..REDIS },
@@ -142,6 +146,7 @@ pub const PROFILES: &[Profile] = &[
     Profile { name: "caches-membership", faults: MEMBERSHIP, ..CACHES },
     Profile { name: "caches-slow", faults: INTERRUPTIONS, network: Quality::Slow, ..CACHES },
     Profile { name: "caches-chaos", faults: EVERYTHING, network: Quality::Poor, ..CACHES },
+    Profile { name: "caches-eight-groups", faults: INTERRUPTIONS, groups: Some(8), ..CACHES },
     NAMING,
     Profile { name: "naming-partitions", faults: PARTITIONS, ..NAMING },
     Profile { name: "naming-slow", faults: INTERRUPTIONS, network: Quality::Slow, ..NAMING },

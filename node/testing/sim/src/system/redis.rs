@@ -76,7 +76,7 @@ impl System for Redis {
         };
         self.requests.begin(client, request, step.now);
         let (ttl_ms, bytes_max) = (Some(ttl_ms), u64::MAX);
-        let put = Put { epoch, name, revision, value, ttl_ms, keeps_ttl: false, bytes_max };
+        let put = Put { epoch, name, revision, value, ttl_ms, bytes_max, ..Put::default() };
         Some(command::Kind::Durable(Command { open: None, put: Some(put) }).into())
     }
 
