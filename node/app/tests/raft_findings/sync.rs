@@ -38,12 +38,13 @@ async fn keep_waiting(client: &SyncClient, owner: String) {
 
 /// The first line of the reply, or nothing if the connection fails.
 async fn redis_set(cluster: &Cluster, member: usize, key: &str) -> String {
-    redis(cluster, member, &format!("SET {key} 1")).await
+    redis(cluster, member, &["SET", key, "1"]).await
 }
 
-async fn redis(cluster: &Cluster, member: usize, line: &str) -> String {
+async fn redis(cluster: &Cluster, member: usize, words: &[&str]) -> String {
     let mut connection = TcpStream::connect(loopback(cluster.redis[member])).await.unwrap();
-    let _ = connection.write_all(format!("{line}\r\n").as_bytes()).await;
+    let words: Vec<_> = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    let _ = connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).await;
 
     let mut reply = String::new();
     let _ = BufReader::new(connection).read_line(&mut reply).await;
@@ -151,7 +152,7 @@ async fn full_queues_without_a_consumer_are_reported_but_no_slow_consumer_and_no
     let timed_out = Cell::new(0);
     let script = async || {
         // Few and slow steps, so that it runs into the limit of time.
-        let reply = redis(&cluster, 2, r#"EVAL "while true do string.rep('x', 1e5) end" 1 hot"#).await;
+        let reply = redis(&cluster, 2, &["EVAL", "while true do string.rep('x', 1e4) end", "1", "hot"]).await;
         timed_out.set(timed_out.get() + usize::from(reply.starts_with("-TRYAGAIN")));
     };
     let scripts = join_all((0..10).map(|_| while_repeating(&script, std::future::pending::<()>())));

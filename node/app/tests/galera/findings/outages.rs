@@ -7,7 +7,7 @@ use quartet_security::Mode;
 use quartet_test_support::{until, until_true, within};
 
 use super::super::proxy::Proxy;
-use super::{Cluster, SPEC, Shape, reported, run, start};
+use super::{Cluster, SPEC, Shape, run, start};
 
 const BALANCED_PORT: u16 = 3300;
 
@@ -23,8 +23,9 @@ async fn a_member_reports_that_the_proxies_cannot_reach_its_port() {
         proxy.connect(BALANCED_PORT, SPEC.password).await.unwrap_err();
         cluster.findings(0).await.pop()
     };
-    within(Duration::from_mins(3), has_finding).await.expect("nothing is reported");
-    reported(&cluster, 0, RequestsFailing, "from the proxies to its port 3306").await;
+    let finding = within(Duration::from_mins(3), has_finding).await.expect("nothing is reported");
+    assert_eq!(finding.kind, RequestsFailing);
+    assert!(finding.cause.contains("from the proxies to its port 3306"), "{finding:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
