@@ -51,11 +51,14 @@ spec:
             description: Distributed locks, message queues and a coherent cache.
             properties:
               auth:
-                description: Without this field, HTTP, SQS and Redis clients need no token.
+                description: 'The tokens of HTTP, SQS and Redis clients. Default: one token, which is generated in the Secret `NAME-token-app`.'
                 nullable: true
                 properties:
+                  open:
+                    description: If true, clients need no token. Not with `tokens`.
+                    type: boolean
                   tokens:
-                    description: Removing an entry revokes the token and deletes its generated Secret.
+                    description: 'Default: one generated token, `app`. Removing an entry revokes the token and deletes its generated Secret.'
                     items:
                       properties:
                         name:
@@ -97,9 +100,10 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
-                required:
-                - tokens
                 type: object
+                x-kubernetes-validations:
+                - message: 'auth.open: true lets every client in; remove it or auth.tokens'
+                  rule: '!(has(self.open) && self.open && has(self.tokens))'
               backup:
                 description: Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
                 nullable: true
@@ -220,8 +224,8 @@ spec:
                     type: array
                   evictableKeys:
                     description: |-
-                      Keys that are only kept in memory, even if they are set with NX. Patterns as for `durableKeys`, which wins if
-                      both match.
+                      Keys that are only kept in memory, even if they have no TTL or are set with NX. Patterns as for `durableKeys`, which
+                      wins if both match.
                     items:
                       maxLength: 256
                       minLength: 1
@@ -523,8 +527,10 @@ spec:
                 - message: networkPolicy.clients.from has no effect while networkPolicy.enabled is false; remove one of them
                   rule: self.enabled || !has(self.clients.from)
               partitions:
-                default: 8
-                description: Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable.
+                default: 1
+                description: |-
+                  Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable. With one, the Redis
+                  port behaves like one Redis. Several are for a cache that outgrows one member.
                 format: int32
                 maximum: 64.0
                 minimum: 1.0
@@ -532,7 +538,7 @@ spec:
                 x-kubernetes-validations:
                 - message: partitions must be between 1 and 64
                   rule: self >= 1 && self <= 64
-                - message: partitions is immutable
+                - message: partitions is immutable; set it to the number that the cluster has. Up to version 0.7, the default was 8
                   rule: self == oldSelf
               paused:
                 default: false
@@ -572,8 +578,8 @@ spec:
                   maxBytes:
                     default: 256Mi
                     description: |-
-                      Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429. The volume and the memory
-                      also limit all partitions together.
+                      Maximum size of all queues, at least 1Mi. Beyond it, publishing returns 429. With several partitions, each has this
+                      limit. The volume and the memory also limit the queues.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
@@ -1478,13 +1484,15 @@ spec:
                   rule: '!has(self.maxSize) || !self.maxSize.matches(''^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$'') || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
-                  enabled: false
+                  enabled: true
                   required: false
                 description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
-                    default: false
-                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    default: true
+                    description: |-
+                      If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                      If false, only the NetworkPolicy keeps other pods from acting as members.
                     type: boolean
                   required:
                     default: false
@@ -1771,6 +1779,9 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              open:
+                description: True while the members need no token from clients. The resource then stays open until its spec has `auth`.
+                type: boolean
               operation:
                 description: The current operation.
                 nullable: true
