@@ -72,6 +72,27 @@ async fn limits_are_lowered_and_raised_without_a_new_copy_and_wrong_values_are_l
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_locales_c_and_posix_set_the_character_type_of_new_databases_only() {
+    let cluster = Cluster::start(Layout { shards: vec![1], ..Layout::default() }).await;
+    let primary = &cluster.shards[0][0];
+    holds(primary, "EXISTS (SELECT FROM pg_database WHERE datname = 'app')").await;
+
+    change(&cluster, |settings| {
+        settings.databases[0].locale = Some("C".into());
+        for (name, locale) in [("c", "C"), ("posix", "POSIX"), ("unicode", "C.UTF-8")] {
+            settings.databases.push(Database {
+                name: name.into(),
+                locale: Some(locale.into()),
+                ..Database::default()
+            });
+        }
+    });
+    let all = "(SELECT string_agg(concat_ws(' ', datname, datcollate, datctype), ', ' ORDER BY datname) \
+        FROM pg_database WHERE oid >= 16384)";
+    holds(primary, &format!("{all} = 'app C C.UTF-8, c C C, posix C C, unicode C C.UTF-8'")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_has_its_extensions_and_locale() {
     let cluster = Cluster::start(Layout::default()).await;
     let primary = &cluster.shards[0][cluster.primary(0).await];

@@ -64,10 +64,9 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             }
             None => INTERNAL_USER,
         };
-        let locale = icu_locale(&session, database).await.map_err(failed(&what))?;
-        let is_owned = ensure_database(&session, &database.name, owner, locale.as_deref())
-            .await
-            .map_err(failed(&what))?;
+        let locale = locale_options(&session, database).await.map_err(failed(&what))?;
+        let is_owned =
+            ensure_database(&session, &database.name, owner, &locale).await.map_err(failed(&what))?;
         defaults::apply(&session, &database.name, &inputs.settings.parameters)
             .await
             .map_err(failed(&what))?;
@@ -107,25 +106,23 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
     Ok(())
 }
 
-/// The database's locale as ICU names it. None for the order of bytes. ICU itself accepts any name.
-async fn icu_locale(session: &Session, database: &Database) -> Result<Option<String>, SqlError> {
-    let Some(written) = &database.locale else { return Ok(None) };
+/// The options of CREATE DATABASE for its locale. Without any, it sorts by bytes and knows the letters of Unicode.
+async fn locale_options(session: &Session, database: &Database) -> Result<String, SqlError> {
+    let Some(written) = &database.locale else { return Ok(String::new()) };
     let tag = written.trim().split('.').next().unwrap_or_default().replace('_', "-").to_lowercase();
     if matches!(tag.as_str(), "c" | "posix") {
-        return Ok(None);
+        let has_encoding = written.contains('.');
+        return Ok(if has_encoding { String::new() } else { "LC_COLLATE 'C' LC_CTYPE 'C'".into() });
     }
+
+    // ICU itself accepts any name.
     let known = "SELECT left(collname, -6) FROM pg_collation WHERE collprovider = 'i' AND lower(collname) = $1 || '-x-icu'";
     let row = session.query_opt(known, &[&tag]).await?.ok_or_else(|| SqlError::Locale(written.clone()))?;
-    Ok(Some(row.try_get(0)?))
+    Ok(format!("LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(row.try_get(0)?)))
 }
 
 /// Returns false if the database exists with another owner.
-async fn ensure_database(
-    session: &Session,
-    name: &str,
-    owner: &str,
-    locale: Option<&str>,
-) -> Result<bool, SqlError> {
+async fn ensure_database(session: &Session, name: &str, owner: &str, locale: &str) -> Result<bool, SqlError> {
     let found = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = $1";
     let known = session.query_opt(found, &[&name]).await?;
     if let Some(row) = known {
@@ -134,9 +131,8 @@ async fn ensure_database(
     let (name, quoted) = (escape_identifier(name), escape_identifier(owner));
     // A database cannot be created with a setting, so it gets its name when it has one.
     session.batch_execute(&format!("DROP DATABASE IF EXISTS \"{UNNAMED}\"")).await?;
-    let locale = locale.map(|locale| format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(locale)));
-    let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0");
-    session.batch_execute(&(create + &locale.unwrap_or_default())).await?;
+    let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0 {locale}");
+    session.batch_execute(&create).await?;
     let changes = [
         format!("OWNER TO {quoted}"),
         format!("SET {NEW_DATABASE} = 'empty'"),
