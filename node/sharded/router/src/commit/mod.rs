@@ -15,7 +15,7 @@ pub(crate) mod prepared;
 use std::time::Instant;
 
 use futures::future::join_all;
-use quartet_pgwire::{Backend, SqlState};
+use quartet_pgwire::{Backend, Field, SqlError, SqlState, field_of};
 
 use crate::shards::connection::{QueryError, Result, ServerConnection, outcome_unknown, transaction_lost};
 use crate::shards::metrics::Counted;
@@ -241,6 +241,12 @@ async fn prepare(instance: &mut ServerConnection, request: &str) -> Result<()> {
         Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
             instance.interrupts.check()?;
             return Err(transaction_lost("no replica has confirmed its part").into());
+        }
+        Err(QueryError::Postgres(body)) if field_of(&body, Field::Routine) == "AtPrepare_Notify" => {
+            let why = "a trigger or function cannot notify in a transaction that writes on several shards";
+            let hint = "Nothing was committed. Let the application send NOTIFY as a statement of this transaction, \
+                        or write the rows of each key in a transaction of its own.";
+            return Err(SqlError::unsupported(why, hint).into());
         }
         other => other?,
     };

@@ -1,4 +1,4 @@
-//! A change on several shards is refused exactly if one server fires a statement-level trigger for it.
+//! The triggers that rule out a change on several shards: statement-level ones that fire for it, and those that notify.
 
 use bytes::Bytes;
 use futures::SinkExt;
@@ -6,7 +6,7 @@ use tokio_postgres::Client;
 
 use crate::fetching::lines;
 use crate::fixture::{Cluster, Server, shared};
-use crate::sessions::run;
+use crate::sessions::{ids, run, test};
 use crate::{Answer, error, simple};
 
 const SCHEMA: &str = "CREATE TABLE data (id int PRIMARY KEY, a int, b int, twice int GENERATED ALWAYS AS (2 * b) STORED);
@@ -82,5 +82,26 @@ fn a_statement_level_trigger_stops_only_the_changes_that_fire_it() {
             assert_eq!(outcome(&one, sql).await.0, Answer::Error("P0001".into()), "{sql}");
             assert_eq!(outcome(&many, sql).await.0, Answer::Error("0A000".into()), "{sql}");
         }
+    });
+}
+
+#[test]
+fn a_trigger_that_notifies_on_several_shards_gets_advice_that_works() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        let trigger = "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NOTIFY news; RETURN NULL; END';
+            CREATE TRIGGER tell AFTER INSERT ON data FOR EACH ROW EXECUTE FUNCTION tell()";
+        run(&client, trigger).await;
+
+        let error = client.batch_execute("INSERT INTO data VALUES (1), (9)").await.unwrap_err();
+        let error = error.as_db_error().unwrap();
+        assert_eq!(error.code().code(), "0A000");
+        assert!(error.hint().unwrap().contains("send NOTIFY as a statement"), "{error}");
+
+        run(&client, "INSERT INTO data VALUES (1)").await;
+        run(&client, "INSERT INTO data VALUES (9)").await;
+        run(&client, "DROP TRIGGER tell ON data").await;
+        run(&client, "BEGIN; INSERT INTO data VALUES (2), (8); NOTIFY news; COMMIT").await;
+        assert_eq!(ids(&client).await, [1, 2, 8, 9]);
     });
 }
