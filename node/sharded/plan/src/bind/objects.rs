@@ -13,7 +13,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_client::sharding::bare;
 use quartet_pgwire::{SqlError, Type};
 
-use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
+use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, References, RelationId};
 use crate::parse::expression::{is_local_type, is_one_of, is_system_column};
 use crate::parse::node::{function_name, items, names, parts};
 use crate::parse::statement::Statement;
@@ -75,6 +75,20 @@ pub(crate) fn refuse_comparison() -> SqlError {
         "a change on multiple shards cannot compare a value of regclass or a similar type with a number",
         "An object has another OID on each shard. Give both columns the type regclass, or compare the name as text.",
     )
+}
+
+/// The system column in `tableoid`, `tableoid::regclass` or `tableoid::regclass::text`.
+pub(crate) fn table_oid<'a>(node: &'a Node, references: &References) -> Option<&'a Node> {
+    let name = operand_of_cast(node, "text").unwrap_or(node);
+    let column = operand_of_cast(name, "regclass").unwrap_or(node);
+    let Some(NodeEnum::ColumnRef(reference)) = &column.node else { return None };
+    (last_name(&reference.fields) == "tableoid" && references.column(column).is_none()).then_some(column)
+}
+
+fn operand_of_cast<'a>(node: &'a Node, to: &str) -> Option<&'a Node> {
+    let Some(NodeEnum::TypeCast(cast)) = &node.node else { return None };
+    let name = cast.type_name.as_ref()?;
+    cast.arg.as_deref().filter(|_| last_name(&name.names) == to && name.array_bounds.is_empty())
 }
 
 pub(crate) fn holds_objects(column: &Column) -> bool {

@@ -13,6 +13,7 @@ use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
 use crate::bind::bound::{Bound, Query, QueryId, References, Term};
+use crate::bind::objects::table_oid;
 use crate::build::aggregate::{counts_distinct, final_call, partial_calls};
 use crate::build::transfer::{Column, Stored};
 use crate::parse::expression::{is_aggregate, multi_shard_error};
@@ -38,6 +39,8 @@ struct Aggregated {
     /// Each group and each call follows its [`comparable`] text.
     groups: Vec<(String, String)>,
     calls: Vec<(String, FuncCall)>,
+    /// The positions of the groups that are a `tableoid`. They move as names, because each shard has its own OIDs.
+    tables: Vec<usize>,
 }
 
 /// The sum of LIMIT and OFFSET. The final statement rejects negative values.
@@ -241,8 +244,16 @@ impl Aggregated {
         let mut read = Self { references: bound.references.clone(), ..Self::default() };
         for term in &query.groups {
             let node = term.value.ok_or_else(|| multi_shard_error("this GROUP BY"))?;
-            let text = comparable(node, &read.references);
-            if read.groups.iter().all(|(known, _)| *known != text) {
+            let table = table_oid(node, &read.references);
+            let text = comparable(table.unwrap_or(node), &read.references);
+            if read.groups.iter().any(|(known, _)| *known == text) {
+                continue;
+            }
+
+            if let Some(table) = table {
+                read.tables.push(read.groups.len());
+                read.groups.push((text, format!("{}::pg_catalog.regclass::pg_catalog.text", sql(table)?)));
+            } else {
                 read.groups.push((text, sql(node)?));
             }
         }
@@ -273,7 +284,8 @@ impl Aggregated {
     fn rewrite(&self, node: &Node, partial: &[Column]) -> Result<Node, SqlError> {
         let text = comparable(node, &self.references);
         if let Some(at) = self.groups.iter().position(|(group, _)| *group == text) {
-            return parse(&merged_column(at));
+            let cast = if self.tables.contains(&at) { "::pg_catalog.regclass::pg_catalog.oid" } else { "" };
+            return parse(&(merged_column(at) + cast));
         }
         let mut at = self.groups.len();
         for (known, call) in &self.calls {

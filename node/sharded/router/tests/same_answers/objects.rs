@@ -7,7 +7,7 @@ use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use crate::fetching::lines;
 use crate::fixture::Server;
 use crate::sessions::{TABLE, code, refused, run, test};
-use crate::{Answer, simple};
+use crate::{Answer, extended, simple};
 
 /// The row `n` of each table refers to the table `t<n>`. `data` has 1 and 2 on shard 0.
 const TABLES: &str = "CREATE TEMP TABLE shift (); CREATE TABLE t1 (); CREATE TABLE t2 (); CREATE TABLE t8 (); CREATE TABLE t9 ();
@@ -236,5 +236,27 @@ fn a_parameter_is_refused_only_while_it_is_an_oid_of_shard_0() {
 
         run(&client, "PREPARE remove AS DELETE FROM data WHERE id = 8 AND about IN ($1, $2)").await;
         assert_eq!(simple(&client, "EXECUTE remove('t8', 't9')").await, Answer::Changed(1));
+    });
+}
+
+#[test]
+fn rows_are_counted_by_partition_although_each_shard_has_other_oids() {
+    test(async |cluster| {
+        run(&cluster.shards[1].superuser().await, "CREATE TABLE gap (); DROP TABLE gap").await;
+        let client = cluster.client().await;
+        let tables = "CREATE TABLE tickets (id int, day int) PARTITION BY LIST (day); CREATE SCHEMA old;
+            CREATE TABLE old.first PARTITION OF tickets FOR VALUES IN (0); CREATE TABLE \"A\" PARTITION OF tickets DEFAULT;
+            INSERT INTO tickets SELECT id, id % 3 FROM generate_series(1, 30) id";
+        run(&client, tables).await;
+
+        let counts = "SELECT tableoid::regclass, count(*) FROM tickets GROUP BY 1 ORDER BY 1";
+        assert_eq!(lines(&client, counts).await, ["old.first", "\"A\""]);
+        let expected = "VALUES ('old.first'::regclass, 10::int8), ('\"A\"', 20)";
+        let [Answer::Rows { rows: found, .. }, Answer::Rows { rows: expected, .. }] =
+            [extended(&client, counts).await, extended(&client, expected).await]
+        else {
+            panic!("a query has failed");
+        };
+        assert_eq!(found, expected);
     });
 }

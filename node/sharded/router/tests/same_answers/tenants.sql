@@ -41,6 +41,12 @@
 = INSERT INTO tickets (id, day) SELECT n, date '2030-01-01' + 40 * n FROM generate_series(1, 16) n
 = INSERT INTO tickets_30 (id) VALUES (1), (2), (3), (4)
 = SELECT * FROM tickets_31
+= SELECT tableoid::regclass::text AS part, count(*) FROM tickets GROUP BY 1 ORDER BY part DESC
+= SELECT tableoid::regclass::text, max(number) FROM tickets GROUP BY tableoid HAVING count(*) > 1
+= SELECT t.tableoid::regclass::text, count(*) FROM tickets t JOIN countries ON true GROUP BY t.tableoid::regclass
+! SELECT tableoid, count(*) FROM tickets GROUP BY 1
+! SELECT tableoid::regclass::oid, count(*) FROM tickets GROUP BY tableoid
+! SELECT tableoid::regclass, id FROM tickets GROUP BY 1, 2 ORDER BY 2
 ! CREATE UNIQUE INDEX ON tickets_31 (number)
 ! DO $$ BEGIN DELETE FROM tickets_31; END $$
 ! DO $$ BEGIN EXECUTE 'TRUNCATE tickets_31'; END $$

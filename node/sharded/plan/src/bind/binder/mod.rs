@@ -327,9 +327,11 @@ impl<'a> Binder<'a> {
             let at = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
             return at.filter(|at| query.output(*at).is_some()).map_or(unbound, of_output);
         }
+        let has_table = query.from.iter().any(|relation| self.bound.table(*relation).is_some());
         if let Some(reference) = as_reference(written)
             && let [name] = &names(&reference.fields)[..]
             && !(is_group && self.namespace.fields().any(|it| it.name.as_ref() == Some(name)))
+            && !(is_group && has_table && name == "tableoid")
         {
             let may_be_input = is_group && (is_system_column(name) || !are_known(self.namespace.fields()));
             // PostgreSQL accepts several outputs of that name only if they are equal.

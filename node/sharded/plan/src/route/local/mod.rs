@@ -12,8 +12,9 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use scope::{ANCHORED, Distribution, Row, Scope, ShardKey};
 
 use crate::bind::bound::{Bound, Query, QueryId, Term};
+use crate::bind::objects::table_oid;
 use crate::parse::expression::{is_aggregate, is_any_aggregate, is_random, is_window_function};
-use crate::parse::node::{function_name, is_bare_star};
+use crate::parse::node::{function_name, is_bare_star, value};
 use crate::schema::database::Schema;
 
 /// What is left to do with the rows of all shards.
@@ -94,6 +95,7 @@ impl<'a> Proof<'a> {
     }
 
     fn select(&self, query: QueryId, outer: Option<&Scope<'_>>) -> Option<(Distribution, Rest)> {
+        let is_statement = query == 0;
         let query = self.bound.queries.get(query)?;
         let select = query.select()?;
         let scope = Scope { row: &Row::default(), queries: &self.with(query, outer)?, outer };
@@ -128,11 +130,14 @@ impl<'a> Proof<'a> {
         let mut expressions: Vec<&Node> =
             terms.filter(|it| it.output.is_none()).map(|it| it.value).collect::<Option<_>>()?;
         expressions.extend(select.target_list.iter().chain(select.having_clause.as_deref()));
+        // Only the merge of groups passes on a row's table by its name.
+        let names_tables = is_statement && expressions.iter().any(|it| self.is_table_name(it));
+        expressions.retain(|it| !(names_tables && self.is_table_name(it)));
         expressions.iter().try_for_each(|it| self.expression(it, scope, &mut calls))?;
         if !output.is_spread {
             let may_differ =
                 !row.is_anchored && (is_cut || calls.is_ordered || !query.distinct_on.is_empty());
-            return (!may_differ).then_some((output, Rest::Nothing));
+            return (!may_differ && !names_tables).then_some((output, Rest::Nothing));
         }
         let has_key = |terms: &[Term<'_>]| terms.iter().any(|it| is_key(scope.key(it.column)));
         let is_distinct_on_key = has_key(&query.distinct_on);
@@ -149,7 +154,16 @@ impl<'a> Proof<'a> {
                 || output.keys.iter().any(|it| is_key(*it));
             if is_sorted || !is_distinct { Rest::Order } else { Rest::Nothing }
         };
-        Some((output, rest))
+        (!names_tables || rest == Rest::Groups).then_some((output, rest))
+    }
+
+    /// Whether it stands for the table of a row. As an output, a bare `tableoid` would show the OID of some shard.
+    fn is_table_name(&self, node: &Node) -> bool {
+        let expression = match value(node) {
+            Some(Node { node: Some(NodeEnum::ColumnRef(_)) }) => return false,
+            output => output.unwrap_or(node),
+        };
+        table_oid(expression, &self.bound.references).is_some()
     }
 
     /// Proves that an expression has the right value on the shard of its row.
