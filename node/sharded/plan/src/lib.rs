@@ -50,7 +50,7 @@ pub use parse::tokens::{KEY_SETTINGS, tokens, with_lent_values, without_database
 pub use parse::words::is_custom_setting;
 pub use plan::copy::TableCopy;
 pub use plan::definition::ConcurrentIndex;
-pub use plan::strategy::{Plan, Route, Strategy, plan, several};
+pub use plan::strategy::{Plan, Route, Strategy, can_borrow_values, plan, several};
 pub use plan::template::{Parsed, Templates, may_have_template};
 pub use plan::view::ShardedView;
 pub use route::keys::Keys;

@@ -177,6 +177,26 @@ pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Res
     })
 }
 
+/// Whether it is an UPDATE, DELETE or MERGE that needs nothing of shard 0 but values of sequences. Shard 0 can lend those to
+/// the shard that has the rows.
+pub fn can_borrow_values(schema: &Schema, statement: &Statement) -> bool {
+    let scan = &statement.scan;
+    let is_change =
+        matches!(statement.node, NodeEnum::UpdateStmt(_) | NodeEnum::DeleteStmt(_) | NodeEnum::MergeStmt(_));
+    let is_distributed = |(space, name): &(String, String)| {
+        matches!(schema.location(space, name), Location::Sharded(_) | Location::Reference)
+    };
+    // The router replaces these calls by their names.
+    let is_overloaded = ["nextval", "currval"].iter().any(|name| schema.functions.contains_key(*name));
+
+    is_change
+        && scan.changes == 1
+        && scan.relations.iter().all(is_distributed)
+        && !is_overloaded
+        && !schema.effects(scan).has_any(Effects::LOCK | Effects::DYNAMIC | Effects::UNLENDABLE)
+        && !statement.depth.with_stack(|| bind(schema, statement, None).compares_oids)
+}
+
 fn changed(statement: &NodeEnum) -> Option<&RangeVar> {
     match statement {
         NodeEnum::InsertStmt(it) => it.relation.as_ref(),

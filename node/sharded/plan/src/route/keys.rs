@@ -41,6 +41,13 @@ impl Keys {
         if shards.is_empty() { vec![0] } else { shards.into_iter().collect() }
     }
 
+    /// For a statement that also needs shard 0: the one other shard that has all its rows, if there is one.
+    pub fn shard_besides_first(&self, schema: &Schema, parameters: Parameters<'_>) -> Option<u16> {
+        let Self::WithFirstShard(references) = self else { return None };
+        let shards = Self::known_shards(references, schema, parameters)?;
+        shards.first().copied().filter(|shard| *shard > 0 && shards.len() == 1)
+    }
+
     /// `None` if a key is not known.
     fn known_shards(
         references: &[TableReference],

@@ -1,12 +1,12 @@
 
--- Sequences for code that `quartet.key` has sent to another shard than 0. After a change, increase `VERSION`.
+-- Sequences for statements and code that run on another shard than 0. After a change, increase `VERSION`.
 --
 -- On those shards, defaults and functions call `quartet.nextval`. It takes its values from a cursor, which no exception
 -- handler rewinds. Without one, it fails: the router takes a value on shard 0, and runs the statement again.
 CREATE OR REPLACE FUNCTION quartet.ask_for(sequence regclass) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   RAISE assert_failure USING SCHEMA = 'quartet', CONSTRAINT = 'quartet_lent_' || sequence::oid, HINT = sequence::text,
-    MESSAGE = 'with quartet.key, this code cannot get a value of a sequence';
+    MESSAGE = 'on this shard, this code cannot get a value of a sequence';
 END $$;
 
 -- NULL if there is none. Any user can declare a cursor of this name, and FETCH would run its query with the rights of the
@@ -23,17 +23,21 @@ BEGIN
   RETURN value;
 END $$;
 
+-- With `quartet.key` also between statements, because deferred triggers must not use the shard's own sequences.
+CREATE OR REPLACE FUNCTION quartet.borrows() RETURNS boolean STABLE
+RETURN (current_setting('quartet.confined', true) = 'on' OR current_setting('quartet.lending', true) <> '') IS TRUE;
+
 CREATE OR REPLACE FUNCTION quartet.nextval(sequence regclass) RETURNS bigint STRICT
-RETURN CASE WHEN current_setting('quartet.confined', true) = 'on' AND has_sequence_privilege(sequence, 'USAGE, UPDATE')
+RETURN CASE WHEN quartet.borrows() AND has_sequence_privilege(sequence, 'USAGE, UPDATE')
   THEN coalesce(quartet.lent(sequence, 1), quartet.ask_for(sequence)) ELSE nextval(sequence) END;
 
 CREATE OR REPLACE FUNCTION quartet.currval(sequence regclass) RETURNS bigint STRICT LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF current_setting('quartet.confined', true) IS DISTINCT FROM 'on' OR NOT has_sequence_privilege(sequence, 'USAGE, SELECT') THEN
+  IF NOT quartet.borrows() OR NOT has_sequence_privilege(sequence, 'USAGE, SELECT') THEN
     RETURN currval(sequence);
   ELSIF quartet.lent(sequence, 0) IS NULL THEN
-    RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Pass the value to the code.',
-      MESSAGE = format('with quartet.key, currval of %s must follow nextval in the same statement', sequence);
+    RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Take the value in a statement before, and pass it on.',
+      MESSAGE = format('on this shard, currval of %s must follow nextval in the same statement', sequence);
   END IF;
   RETURN quartet.lent(sequence, 0);
 END $$;
@@ -60,7 +64,7 @@ BEGIN
     RETURN NULL;
   ELSIF NOT FOUND OR NOT is_drawn THEN
     RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Insert the row with a statement of its own.',
-      MESSAGE = format('with quartet.key, this code cannot get a value of %s', sequence);
+      MESSAGE = format('on this shard, this statement cannot get a value of %s', sequence);
   END IF;
   PERFORM setval(sequence, mark);
   RETURN is_marked;
@@ -107,7 +111,7 @@ BEGIN
           AND tgfoid = 'quartet.lend_identities'::regproc AND current_setting('quartet.lending') = 'on' OFFSET 0));
   IF FOUND THEN
     PERFORM pg_advisory_unlock_all();
-    RAISE assert_failure USING SCHEMA = 'quartet', MESSAGE = format('with quartet.key, this code cannot use %s', used),
+    RAISE assert_failure USING SCHEMA = 'quartet', MESSAGE = format('on this shard, this statement cannot use %s', used),
       HINT = 'It needs shard 0. Take the value or the lock in a statement before, and pass it on.';
   END IF;
 END $$;

@@ -26,7 +26,7 @@ const FUNCTIONS: [&str; 8] = [
     include_str!("rights.sql"),
 ];
 /// The comment of the schema. Version 1 has none.
-pub(super) const VERSION: u32 = 9;
+pub(super) const VERSION: u32 = 10;
 /// One router at a time. Our own tables may not exist yet. This lock holds up no DDL, and users cannot ask for it.
 const BEGIN_INSTALL: &str = "BEGIN; LOCK pg_event_trigger IN SHARE UPDATE EXCLUSIVE MODE";
 /// Between the DDL of clients, and also while a move has frozen the schema. Commits queue behind a wait

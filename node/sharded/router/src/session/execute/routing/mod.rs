@@ -152,7 +152,10 @@ impl<'a> Executor<'a> {
 
         let types = self.requester.parameter_types(planned.execution).await?;
         let parameters = Parameters { bind, types: &types };
-        let shards = keys.shards(schema, parameters);
+        let shards = match keys.shard_besides_first(schema, parameters) {
+            Some(shard) if plan::can_borrow_values(schema, statement) => vec![shard],
+            _ => keys.shards(schema, parameters),
+        };
 
         let done = match shards[..] {
             [_] if statement.action == Action::Explain => {

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use pg_query::NodeEnum;
 use quartet_pgwire::{Bind, Delivery};
-use quartet_plan::{self as plan, Action, Effects, Route, Statement, shared_time};
+use quartet_plan::{self as plan, Action, Effects, Keys, Route, Statement, shared_time};
 
 use super::lookup::look_up;
-use super::sequence_loans::run_with_loans;
+use super::sequence_loans::{change_with_loans, run_with_loans};
 use crate::commit::{confirmed, is_sync};
 use crate::session::connections::{ConnectionKey, RunOn};
 use crate::session::execute::output::Output;
@@ -35,6 +35,9 @@ pub(crate) async fn on_one_shard(
         requester.context.check_space(&[shard])?;
     }
 
+    if shard > 0 && matches!(plan.route, Route::Sharded { keys: Keys::WithFirstShard(_), .. }) {
+        return Box::pin(change_with_loans(requester, output, planned, shard)).await;
+    }
     if shard > 0 && requester.transaction.is_confined_to(shard) {
         let code = plan::effects_for_key(&catalog.schema, execution.statement);
         if code.has_any(Effects::SEQUENCE | Effects::DYNAMIC) {
@@ -63,7 +66,7 @@ pub(crate) async fn on_one_shard(
         requester.before_code(&[connection], planned);
 
         let mark = requester.client.mark();
-        let error = match run_at(requester, output, planned, connection).await {
+        let error = match run_at(requester, output, planned, connection, None).await {
             Err(error) if plan.reads && !requester.transaction.is_open() => error,
             done => return done,
         };
@@ -83,11 +86,13 @@ pub(crate) async fn on_one_shard(
 }
 
 /// Sends the statement once on this connection, and passes the response on to the client.
+/// `rewritten`: a text to send in the place of the client's.
 pub(super) async fn run_at(
     requester: &mut Requester<'_>,
     output: &mut Output,
     planned: Planned<'_>,
     connection: ConnectionKey,
+    mut rewritten: Option<String>,
 ) -> Result<String> {
     let Planned { execution: Execution { prepared, statement, describe, .. }, catalog, plan } = planned;
     if connection.role == Role::Replica {
@@ -99,8 +104,9 @@ pub(super) async fn run_at(
         return Ok(tag);
     }
 
-    let needs_shared_time = statement.scan.timed && !requester.transaction.has_own_time(connection);
-    let rewritten = if needs_shared_time { shared_time(&statement.text, None) } else { None };
+    if statement.scan.timed && !requester.transaction.has_own_time(connection) {
+        rewritten = shared_time(rewritten.as_ref().unwrap_or(&statement.text), None).or(rewritten);
+    }
     let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
     if must_confirm_columns(requester, planned, connection, number) {
         Box::pin(requester.describe(prepared)).await?;

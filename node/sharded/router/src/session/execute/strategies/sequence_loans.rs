@@ -1,15 +1,18 @@
-//! Runs code that uses sequences on the shard of `quartet.key`, with values that shard 0 lends. See `guard/lending.sql`.
+//! Runs a statement that uses sequences on another shard than 0, with values that shard 0 lends. See `guard/lending.sql`.
+//!
+//! It is code for `quartet.key`, or an UPDATE, DELETE or MERGE whose rows are all on that shard.
 
 use std::collections::BTreeMap;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{Field, SqlError, field_of};
-use quartet_plan::Effects;
+use quartet_plan::{Effects, with_lent_values};
 
 use super::one_shard::run_at;
 use crate::session::connections::ConnectionKey;
 use crate::session::execute::output::Output;
 use crate::session::execute::request::{Execution, Planned, Requester};
+use crate::session::transaction::Kind;
 use crate::shards::connection::{QueryError, Result};
 
 /// So many values of a sequence are taken one by one, which leaves no gap. Then their number doubles.
@@ -20,6 +23,22 @@ const ATTEMPTS_MAX: usize = 200;
 
 /// The values, by the quoted names of their cursors.
 type Loans = BTreeMap<String, Vec<String>>;
+
+/// For a statement that [`quartet_plan::can_borrow_values`].
+pub(super) async fn change_with_loans(
+    requester: &mut Requester<'_>,
+    output: &mut Output,
+    planned: Planned<'_>,
+    shard: u16,
+) -> Result<String> {
+    requester.transaction.begin(Kind::Statement);
+    let connections = requester.transaction.enter_for_more(&[shard], false).await?;
+
+    // The statement runs several times, so its catalog is checked before.
+    requester.confirm_catalog(planned, &connections).await?;
+    requester.trust_catalog();
+    run_with_loans(requester, output, planned, shard, Effects::SEQUENCE).await
+}
 
 /// `code`: see [`quartet_plan::effects_for_key`].
 pub(super) async fn run_with_loans(
@@ -59,9 +78,12 @@ async fn run_until_enough(
     connection: ConnectionKey,
 ) -> Result<String> {
     let mut loans = Loans::new();
+    let text = &planned.execution.statement.text;
+    let rewritten = Some(with_lent_values(text)).filter(|rewritten| rewritten != text);
+
     let mark = requester.client.mark();
     for _ in 0..ATTEMPTS_MAX {
-        let wish = match run_at(requester, output, planned, connection).await {
+        let wish = match run_at(requester, output, planned, connection, rewritten.clone()).await {
             Err(QueryError::Postgres(body))
                 if field_of(&body, Field::Constraint).starts_with("quartet_lent_") =>
             {
@@ -95,7 +117,7 @@ async fn run_until_enough(
         }
     }
 
-    let why = format!("with quartet.key, a statement can take at most {VALUES_MAX} values of a sequence");
+    let why = format!("on this shard, a statement can take at most {VALUES_MAX} values of a sequence");
     Err(SqlError::unsupported(why, "Do the work in several statements.").into())
 }
 
