@@ -75,26 +75,34 @@ impl Server {
 }
 
 /// A data directory. Each server gets a copy, which is faster than `initdb`.
-pub struct Postgres(TempDir);
+pub struct Postgres {
+    folder: TempDir,
+    programs: PathBuf,
+}
 
 impl Postgres {
     /// `options`: those of `initdb`. `setup`: one statement on each line.
     pub fn create(options: &[&str], setup: &str) -> Self {
+        Self::create_with(default_programs(), options, setup)
+    }
+
+    /// `programs`: the folder with those of a certain version.
+    pub fn create_with(programs: PathBuf, options: &[&str], setup: &str) -> Self {
         let folder = server_folder();
         let (data, script) = (folder.path().join("data"), folder.path().join("setup"));
-        run(program("initdb", &data).args(["--no-sync", "--encoding=UTF8"]).args(options));
+        run(program(&programs.join("initdb"), &data).args(["--no-sync", "--encoding=UTF8"]).args(options));
         fs::write(&script, setup).unwrap();
-        run(program("postgres", &data)
+        run(program(&programs.join("postgres"), &data)
             .args(["--single", "-F", "postgres"])
             .stdin(File::open(script).unwrap()));
-        Self(folder)
+        Self { folder, programs }
     }
 
     /// `settings`: each as `NAME=VALUE`.
     pub fn start(&self, settings: &[&str]) -> Server {
         let (folder, port) = (server_folder(), free_port());
-        run(Command::new("cp").arg("-a").arg(self.0.path().join("data")).arg(folder.path()));
-        let mut postgres = program("postgres", &folder.path().join("data"));
+        run(Command::new("cp").arg("-a").arg(self.folder.path().join("data")).arg(folder.path()));
+        let mut postgres = program(&self.programs.join("postgres"), &folder.path().join("data"));
         postgres.args(["-p", &port.to_string(), "-h", "127.0.0.1", "-k", "", "-F", "--lc_messages=C"]);
         postgres.args(settings.iter().flat_map(|setting| ["-c", setting]));
         let mut process = Process::logged(postgres, folder.path().join("log"));
@@ -106,11 +114,15 @@ impl Postgres {
 }
 
 /// `dev` reads `QUARTET_POSTGRES_BIN` too.
-fn program(name: &str, data: &Path) -> Command {
+fn default_programs() -> PathBuf {
     let newest =
         || Some(fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|it| it.path()).max()?.join("bin"));
     let folder = std::env::var_os("QUARTET_POSTGRES_BIN").map(PathBuf::from).or_else(newest);
-    let mut command = Command::new(folder.expect("PostgreSQL is not installed").join(name));
+    folder.expect("PostgreSQL is not installed")
+}
+
+fn program(path: &Path, data: &Path) -> Command {
+    let mut command = Command::new(path);
     command.env("PGDATA", data);
     // PostgreSQL does not run as root.
     if rustix::process::geteuid().is_root() {

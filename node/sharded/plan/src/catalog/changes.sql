@@ -46,7 +46,10 @@ BEGIN RETURN (
     SELECT * FROM unnest('{pg_class, pg_proc}'::regclass[]::oid[]) AS catalog, unnest(objects) AS object
     UNION SELECT linked.* FROM dependents, LATERAL (SELECT classid, objid FROM pg_depend WHERE refclassid = catalog AND refobjid = object
       -- A foreign key is described by numbers, which stay.
-      AND NOT (classid = 'pg_constraint'::regclass AND (SELECT contype = 'f' FROM pg_constraint WHERE oid = objid)) OFFSET 0) AS linked
+      AND NOT (classid = 'pg_constraint'::regclass AND (SELECT contype = 'f' FROM pg_constraint WHERE oid = objid))
+      -- The partitions of a table name the sequences of its identity columns.
+      UNION ALL SELECT refclassid, refobjid FROM pg_depend WHERE classid = catalog AND objid = object AND deptype = 'i'
+        AND refobjsubid::int8 > 0 AND (SELECT relkind = 'p' FROM pg_class WHERE oid = refobjid) OFFSET 0) AS linked
   ), owners (catalog, object) AS (
     -- Such as the table of a default or an index, or the domain of a constraint.
     SELECT linked.* FROM dependents, LATERAL (

@@ -29,8 +29,14 @@ BEGIN RETURN QUERY SELECT r.oid, json_build_object(
           WHEN attidentity <> '' THEN (SELECT format(
             'CASE WHEN pg_catalog.has_sequence_privilege(%1$L, ''USAGE'') THEN pg_catalog.nextval(%1$L) '
             'ELSE quartet.next_identity(%1$L) END', quartet.relation_path(objid))
-            FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = r.oid AND refobjsubid = attnum
-              AND classid::int8 = 'pg_class'::regclass::int8 AND deptype = 'i' LIMIT 1)
+            -- From PostgreSQL 17 on, a partition uses the sequence of its table.
+            FROM (WITH RECURSIVE family (member, level) AS (SELECT r.oid, 0 UNION ALL SELECT inhparent, level + 1
+                FROM family, LATERAL (SELECT inhparent FROM pg_inherits WHERE inhrelid = member OFFSET 0) AS parents
+                WHERE relispartition) TABLE family) AS family,
+              LATERAL (SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = member
+                AND refobjsubid = (SELECT same.attnum FROM pg_attribute AS same WHERE same.attrelid = member AND same.attname = pg_attribute.attname)
+                AND classid::int8 = 'pg_class'::regclass::int8 AND deptype = 'i' OFFSET 0) AS sequences
+            ORDER BY level LIMIT 1)
           WHEN attgenerated <> '' THEN NULL
           WHEN adbin IS NOT NULL THEN quartet.printed('pg_attrdef', pg_attrdef.oid, adbin)
           WHEN own.typdefaultbin IS NOT NULL THEN quartet.printed('pg_type', own.oid, own.typdefaultbin) END)
@@ -56,7 +62,7 @@ BEGIN RETURN QUERY SELECT r.oid, json_build_object(
         SELECT indkey[i] FROM generate_series(0, indnkeyatts - 1) AS i
         WHERE (indcollation[i] = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = indcollation[i]))
           AND CASE WHEN indisexclusion THEN (SELECT oprname = '=' AND pg_operator.oid < 16384 FROM pg_constraint, pg_operator
-            WHERE conrelid = r.oid AND conindid = indexrelid AND contype = 'x' AND pg_operator.oid = conexclop[i + 1])
+            WHERE conrelid = r.oid AND conindid = indexrelid AND contype IN ('x', 'p', 'u') AND pg_operator.oid = conexclop[i + 1])
           ELSE (SELECT oid < 16384 AND (opcintype <> 'bpchar'::regtype OR opcintype = atttypid) FROM pg_opclass, pg_attribute
             WHERE oid = indclass[i] AND attrelid = indrelid AND attnum = indkey[i]) END))
       FROM pg_index WHERE indrelid = r.oid AND (indisunique OR indisexclusion) ORDER BY indexrelid::int8),

@@ -34,8 +34,12 @@ WITH parts (owner, part, place, made) AS (
   UNION ALL SELECT attrelid, hashtidextended(ctid, xmin::text::int8) FROM pg_attribute WHERE attrelid >= 16384 AND attnum > 0
   UNION ALL SELECT owner, hashoidextended(refobjid, coalesce(hash, 0))
     FROM links JOIN parts ON part = objid LEFT JOIN named ON object = refobjid WHERE refobjid <> owner
-  -- The sequence of an identity column, and the fields of a row type in a column or a default.
+  -- The sequence of an identity column. For a partition, those of all partitioned tables count.
   UNION ALL SELECT refobjid, hash FROM links JOIN named ON object = objid WHERE deptype = 'i'
+  UNION ALL SELECT attrelid, (SELECT bit_xor(hash) FROM links JOIN named ON object = objid JOIN pg_class AS whole ON whole.oid = refobjid
+      WHERE deptype = 'i' AND whole.relkind = 'p')
+    FROM pg_attribute JOIN pg_class ON oid = attrelid WHERE attrelid >= 16384 AND attidentity <> '' AND relispartition
+  -- The fields of a row type in a column or a default.
   UNION ALL SELECT owner, (SELECT bit_xor(hashtidextended(ctid, xmin::text::int8)) FROM pg_attribute
       WHERE attrelid = coalesce(nullif(own.typrelid, 0), (SELECT typrelid FROM pg_type WHERE oid = greatest(own.typelem, own.typbasetype))))
     FROM links JOIN parts ON part = objid JOIN pg_type AS own ON own.oid = refobjid

@@ -44,14 +44,32 @@ impl Statement {
     pub fn concurrent_index(&self) -> Option<ConcurrentIndex> {
         let NodeEnum::IndexStmt(index) = &self.node else { return None };
         let table = index.relation.as_ref().filter(|_| index.concurrent)?;
-        let parts = [&table.catalogname, &table.schemaname, &table.relname]
-            .into_iter()
-            .filter(|part| !part.is_empty());
         Some(ConcurrentIndex {
-            table: parts.map(|part| escape_identifier(part)).collect::<Vec<_>>().join("."),
+            table: quoted(table),
             name: Some(index.idxname.clone()).filter(|name| !name.is_empty()),
             if_missing: index.if_not_exists,
         })
+    }
+
+    /// Whether the command may wait for the transactions that use a table.
+    pub fn may_lock_tables(&self) -> bool {
+        !self.scan.relations.is_empty()
+            || matches!(self.node, NodeEnum::DropStmt(_) | NodeEnum::DoStmt(_) | NodeEnum::AlterDomainStmt(_))
+    }
+
+    /// For ALTER TABLE with SET EXPRESSION: the quoted name of the table, and the columns.
+    pub fn columns_with_new_expressions(&self) -> Option<(String, Vec<&str>)> {
+        let NodeEnum::AlterTableStmt(alter) = &self.node else { return None };
+        let mut columns = Vec::new();
+        for part in &alter.cmds {
+            if let Some(NodeEnum::AlterTableCmd(command)) = &part.node
+                && command.subtype() == AlterTableType::AtSetExpression
+            {
+                columns.push(&command.name[..]);
+            }
+        }
+        let table = alter.relation.as_ref().filter(|_| !columns.is_empty())?;
+        Some((quoted(table), columns))
     }
 
     /// Gives the index of CREATE INDEX CONCURRENTLY a name in the text, unless it has one.
@@ -260,6 +278,12 @@ impl Statement {
         }
         Ok(())
     }
+}
+
+fn quoted(table: &RangeVar) -> String {
+    let parts =
+        [&table.catalogname, &table.schemaname, &table.relname].into_iter().filter(|part| !part.is_empty());
+    parts.map(|part| escape_identifier(part)).collect::<Vec<_>>().join(".")
 }
 
 fn is_unsharded(schema: &Schema, name: &str) -> bool {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::sharding::Settings;
 use quartet_router::{Options, Router};
-use quartet_test_support::installed::run;
+use quartet_test_support::installed::{self, run};
 use quartet_test_support::{Postgres, until, until_true};
 use quartet_topology::view::{Primary, Replica, Shard, View};
 use tempfile::TempDir;
@@ -33,7 +33,18 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn start() -> Self {
         static TEMPLATE: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
-        let template = quartet_test_support::shared(&TEMPLATE, template);
+        Self::of(quartet_test_support::shared(&TEMPLATE, || template(Postgres::create)))
+    }
+
+    pub(crate) fn start_version_18() -> Self {
+        static TEMPLATE: Mutex<Weak<Postgres>> = Mutex::new(Weak::new());
+        let create = |options: &[&str], setup: &str| {
+            Postgres::create_with(installed::postgres("18.6"), options, setup)
+        };
+        Self::of(quartet_test_support::shared(&TEMPLATE, || template(create)))
+    }
+
+    fn of(template: Arc<Postgres>) -> Self {
         let settings = [
             "max_connections=80",
             "max_prepared_transactions=20",
@@ -106,7 +117,7 @@ async fn connect(port: u16, user: &str, database: &str) -> Client {
 }
 
 /// It uses a linguistic sort order instead of byte order.
-fn template() -> Postgres {
+fn template(create: fn(&[&str], &str) -> Postgres) -> Postgres {
     let access = ["-U", INTERNAL_USER, "--auth-host=scram-sha-256"];
     let locale = ["--locale=C.UTF-8", "--locale-provider=icu", "--icu-locale=en-US"];
     let password = PASSWORD.replace('\'', "''");
@@ -115,7 +126,7 @@ fn template() -> Postgres {
          CREATE ROLE {USER} LOGIN PASSWORD '{password}'
          ALTER DATABASE postgres OWNER TO {USER}\n"
     );
-    Postgres::create(&[access, locale].concat(), &setup)
+    create(&[access, locale].concat(), &setup)
 }
 
 /// Two shards and two routers. The database is one that no manager has created, so it has the hash of format version 1.

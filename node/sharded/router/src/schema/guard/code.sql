@@ -29,10 +29,11 @@ BEGIN
   GET DIAGNOSTICS stack = PG_CONTEXT;
   stack := substr(stack, strpos(stack, 'planned(regclass) line '));
   callers := regexp_split_to_array(substr(stack, strpos(stack, E'\n') + 1), '\n(?=SQL |PL/)');
-  -- The router's own statement, a command that reads no rows for its caller, or the check of a foreign key.
+  -- The router's own statement, a command that reads no rows for its caller, or the check of a foreign key, also with PERIOD.
   IF callers[1] ~ '^(unnamed )?portal '
      OR callers[1] ~* '^SQL statement "\s*(alter|create\s+(unique\s+)?index|truncate|analyze|reindex)\M'
-     OR callers[1] ~ '^SQL statement "(SELECT 1 FROM|SELECT fk\.".*" FROM|DELETE FROM|UPDATE) (ONLY )?".*"\.".* OPERATOR\(' THEN
+     OR callers[1] ~ '^SQL statement "(SELECT 1 FROM|SELECT fk\.".*" FROM|DELETE FROM|UPDATE) (ONLY )?".*"\.".* OPERATOR\('
+     OR callers[1] ~ '^SQL statement "SELECT 1 FROM \(SELECT ".*" AS r FROM (ONLY )?".*"\.".* OPERATOR\(' THEN
     RETURN true;
   END IF;
   IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = name AND conname = 'quartet_shard') THEN

@@ -16,6 +16,7 @@ pub(crate) mod indexes;
 mod levels;
 mod new_database;
 mod statements;
+mod virtual_columns;
 mod workers;
 
 use std::collections::HashSet;
@@ -34,6 +35,7 @@ use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements, relatives};
 pub(crate) use statements::add_constraint;
 use statements::{CONSTRAINT, Wanted};
+pub(crate) use virtual_columns::drop_for_virtual_columns;
 
 use crate::shards::connection::{QueryError, Result, ServerConnection, value_on_each};
 
