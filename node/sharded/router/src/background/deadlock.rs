@@ -2,6 +2,7 @@
 //!
 //! Every router tells the others which server processes belong to its waiting sessions, and joins the waits of all
 //! primaries. It ends only a statement of its own: that of the youngest transaction in a cycle that it has seen twice.
+//! A statement that can begin again counts as the youngest, so that no client fails.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
@@ -49,8 +50,8 @@ pub(crate) async fn watch(shards: &Shards, sessions: &Sessions, known: &Waiters)
         busy.retain(|(_, activity)| waits.iter().any(|(waiting, _)| activity.backends.contains(waiting)));
         let mut own = Vec::new();
         for (handle, activity) in &busy {
-            let waiter =
-                Waiter { id: handle.key.0, began_us: activity.began_us, backends: activity.backends.clone() };
+            let began_us = if activity.can_retry { i64::MAX } else { activity.began_us };
+            let waiter = Waiter { id: handle.key.0, began_us, backends: activity.backends.clone() };
             known.record(waiter.clone());
             shards.broadcast(&Message::Waiting(waiter.clone())).await;
             own.push(waiter);

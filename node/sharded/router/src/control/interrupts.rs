@@ -8,6 +8,8 @@ use quartet_pgwire::{SqlError, SqlState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
+use super::holds::Holds;
+
 /// The process ID and the secret that a client cancels with.
 pub(crate) type CancelKey = (u32, u32);
 
@@ -62,6 +64,11 @@ impl Interrupts {
         self.reason().and_then(|_| self.0.send_replace(None))
     }
 
+    /// Withdraws the request only if it is about a deadlock, and returns whether it was.
+    pub(crate) fn take_deadlock(&self) -> bool {
+        self.0.send_if_modified(|reason| reason.take_if(|reason| *reason == Interrupt::Deadlock).is_some())
+    }
+
     pub(crate) fn check(&self) -> Result<(), SqlError> {
         self.reason().map_or(Ok(()), |reason| Err(reason.error()))
     }
@@ -92,6 +99,8 @@ pub(crate) struct Activity {
     pub(crate) working_since: Option<Instant>,
     /// When its transaction began, in microseconds of Unix time.
     pub(crate) began_us: i64,
+    /// Its statement begins again after a deadlock, without an error for the client.
+    pub(crate) can_retry: bool,
     /// Its connections to primaries.
     pub(crate) backends: Vec<ServerProcess>,
 }
@@ -111,6 +120,7 @@ impl Handle {
 
 #[derive(Default)]
 pub(crate) struct Sessions {
+    pub(crate) holds: Holds,
     handles: Mutex<HashMap<CancelKey, Weak<Handle>>>,
     /// The requests to cancel that wait for another router, by their IDs.
     requests: Mutex<HashMap<u64, oneshot::Sender<Verdict>>>,

@@ -173,6 +173,7 @@ impl Router {
             Message::Definitions(_, from) if from == self.shared().id => {}
             Message::Definitions(database, _) => self.shared().catalogs.forget(&database),
             Message::Waiting(waiter) => self.waiters.record(waiter),
+            Message::Hold(hold) => self.shared().sessions.holds.record(hold),
         }
         None
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
+use crate::control::holds::Hold;
 use crate::control::interrupts::{CancelKey, ServerProcess, Verdict};
 use crate::shards::Shards;
 use crate::shards::connection::QueryError;
@@ -38,6 +39,7 @@ pub(crate) enum Message {
     /// The definitions in this database have changed. With the ID of the router that has changed them.
     Definitions(String, u64),
     Waiting(Waiter),
+    Hold(Hold),
 }
 
 /// A session that waits for a lock.

@@ -6,6 +6,8 @@ mod activity;
 #[cfg(test)]
 mod backends;
 #[cfg(test)]
+mod busy_migrations;
+#[cfg(test)]
 mod changes;
 #[cfg(test)]
 mod clients;
@@ -48,6 +50,8 @@ mod requests;
 #[cfg(test)]
 mod scopes;
 #[cfg(test)]
+mod sequences;
+#[cfg(test)]
 mod sessions;
 #[cfg(test)]
 mod shortcuts;
@@ -57,6 +61,8 @@ mod stamps;
 mod triggers;
 #[cfg(test)]
 mod upgrades;
+#[cfg(test)]
+mod version_18;
 #[cfg(test)]
 mod waits;
 

@@ -184,6 +184,10 @@ impl Transaction {
     /// Returns a connection to each shard. New shards join at the same time. `run_on` counts only outside of a transaction.
     pub(super) async fn join(&mut self, shards: &[u16], run_on: RunOn) -> Result<Vec<ConnectionKey>> {
         self.context.handle.interrupts.check()?;
+        if self.must_wait_for_hold() {
+            Box::pin(self.wait_for_hold()).await?;
+        }
+
         let (run_on, is_read) = match self.open.as_ref().map(|open| open.kind) {
             None => (run_on, false),
             Some(Kind::Read(run_on)) => (run_on, true),
@@ -220,6 +224,20 @@ impl Transaction {
             self.begin_on(&joining).await?;
         }
         Ok(connections)
+    }
+
+    /// A transaction waits only while it has no locks. A single statement takes them in the order of the shards, as DDL does.
+    fn must_wait_for_hold(&self) -> bool {
+        let is_new = |open: &Open| open.participants.is_empty() && !open.is_single_statement();
+        self.open.as_ref().is_some_and(is_new)
+            && self.context.router.sessions.holds.end(&self.context.database).is_some()
+    }
+
+    async fn wait_for_hold(&mut self) -> Result<()> {
+        tokio::select! {
+            () = self.context.router.sessions.holds.until_ended(&self.context.database) => Ok(()),
+            error = self.context.handle.interrupts.raised() => Err(error.into()),
+        }
     }
 
     /// Makes the connections participants, with the transaction's savepoints and settings.

@@ -6,6 +6,7 @@ use quartet_pgwire::{Bind, SqlError};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{Command, Creation, Schema, Statement, shared_time};
 
+use super::lock_retry::run_with_retries;
 use super::maintain::{check_indexes, invalid_indexes, maintain};
 use crate::schema::guard::{self, Definition, Effort};
 use crate::session::connections::{ConnectionKey, RunOn};
@@ -120,27 +121,21 @@ impl Executor<'_> {
         );
 
         let plans_epoch = requester.transaction.plans_epoch(&before);
-        let mut tags = Vec::new();
-        for connection in &connections {
-            if only.is_none() {
-                begin_scope(requester.instance(*connection)?, statement, &before, plans_epoch)?;
-            }
-            let has_policies = is_checked && connection.shard > 0;
-            if has_policies {
-                requester.instance(*connection)?.queue(ALLOW_POLICIES)?;
-            }
-            if let Some((partition, rule)) = statement.attached(&before.schema) {
-                requester
-                    .instance(*connection)?
-                    .query(&guard::add_constraint(&partition, Some(rule), connection.shard))
-                    .await?;
-            }
-            let share_time = time && !requester.transaction.has_own_time(*connection);
-            tags.push(command_at(requester, *connection, statement, share_time).await?);
-            if has_policies {
-                requester.instance(*connection)?.queue(RESTORE_POLICIES)?;
-            }
-        }
+        let rollout = Rollout {
+            statement,
+            before: &before,
+            connections: &connections,
+            plans_epoch,
+            is_everywhere: only.is_none(),
+            is_checked,
+            time,
+        };
+        // LOCK must take no snapshot, which the queries before another attempt would.
+        let tag = if connections.len() > 1 && command != Command::Lock && statement.may_lock_tables() {
+            Box::pin(run_with_retries(requester, &rollout)).await?
+        } else {
+            rollout.run(requester).await?
+        };
 
         check_indexes(requester, &shards, &invalid).await?;
         if is_checked {
@@ -161,7 +156,7 @@ impl Executor<'_> {
 
         requester.queue_on_each(&connections, END_SCOPE)?;
         requester.transaction.share_settings_of_code(requester.client, connections[0]).await?;
-        Ok(tags.swap_remove(0))
+        Ok(tag)
     }
 
     async fn create_with_rows(&mut self, creation: Creation) -> Result<String> {
@@ -185,6 +180,59 @@ impl Executor<'_> {
         let bind = Bind::default();
         let execution = Execution::inner(&prepared, &insert, &bind);
         Ok(format!("SELECT {}", rows_of(&self.query(execution).await?)))
+    }
+}
+
+/// Runs a command on one shard after the other.
+pub(super) struct Rollout<'a> {
+    statement: &'a Statement,
+    before: &'a Catalog,
+    pub(super) connections: &'a [ConnectionKey],
+    plans_epoch: u64,
+    is_everywhere: bool,
+    /// The guards are checked and updated afterwards.
+    is_checked: bool,
+    /// It may read the time of the transaction.
+    time: bool,
+}
+
+impl Rollout<'_> {
+    /// Returns the first shard's tag.
+    pub(super) async fn run(&self, requester: &mut Requester<'_>) -> Result<String> {
+        let mut tags = Vec::new();
+        for connection in self.connections {
+            tags.push(self.run_at(requester, *connection).await?);
+        }
+        Ok(tags.swap_remove(0))
+    }
+
+    async fn run_at(&self, requester: &mut Requester<'_>, connection: ConnectionKey) -> Result<String> {
+        let Self { statement, before, .. } = *self;
+        let instance = requester.instance(connection)?;
+        if self.is_everywhere {
+            begin_scope(instance, statement, before, self.plans_epoch)?;
+        }
+        let has_policies = self.is_checked && connection.shard > 0;
+        if has_policies {
+            instance.queue(ALLOW_POLICIES)?;
+        }
+        if let Some((partition, rule)) = statement.attached(&before.schema) {
+            instance.query(&guard::add_constraint(&partition, Some(rule), connection.shard)).await?;
+        }
+        let restore =
+            if self.is_checked { guard::drop_for_virtual_columns(instance, statement).await? } else { None };
+
+        let share_time = self.time && !requester.transaction.has_own_time(connection);
+        let tag = command_at(requester, connection, statement, share_time).await?;
+
+        let instance = requester.instance(connection)?;
+        if let Some(restore) = restore {
+            instance.query(&restore).await?;
+        }
+        if has_policies {
+            instance.queue(RESTORE_POLICIES)?;
+        }
+        Ok(tag)
     }
 }
 

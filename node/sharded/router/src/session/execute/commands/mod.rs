@@ -7,4 +7,5 @@ mod copy;
 pub(crate) mod cursors;
 mod ddl;
 pub(crate) mod large_objects;
+mod lock_retry;
 mod maintain;
