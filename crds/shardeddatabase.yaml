@@ -176,7 +176,9 @@ spec:
                       nullable: true
                       type: string
                     locale:
-                      description: 'The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes. Immutable.'
+                      description: |-
+                        The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes.
+                        With `C` or `POSIX`, only ASCII letters have a case. Immutable.
                       maxLength: 63
                       minLength: 1
                       nullable: true
@@ -639,7 +641,7 @@ spec:
               replication:
                 default:
                   applyDelay: 0s
-                  mode: async
+                  mode: sync
                 description: Replication from the primary.
                 properties:
                   applyDelay:
@@ -659,10 +661,10 @@ spec:
                       failover or a switchover. Needs version 17 or newer, and at least one replica per shard.
                     type: boolean
                   mode:
-                    default: async
+                    default: sync
                     description: |-
-                      `async`: a failover can lose the last writes. `sync`: a write is confirmed when a replica has it on disk, too,
-                      which needs at least one replica per shard. One of async, sync, in any case.
+                      `sync`: a write is confirmed when a replica has it on disk, too, so a failover loses none. Without a replica, the primary
+                      confirms writes alone. `async`: commits are faster, and a failover can lose the last writes. One of async, sync, in any case.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -1687,13 +1689,15 @@ spec:
                   rule: '!has(self.maxSize) || !self.maxSize.matches(''^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$'') || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
-                  enabled: false
+                  enabled: true
                   required: false
                 description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
-                    default: false
-                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    default: true
+                    description: |-
+                      If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                      If false, only the NetworkPolicy keeps other pods from acting as members.
                     type: boolean
                   required:
                     default: false
@@ -1838,8 +1842,6 @@ spec:
               rule: '!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))'
             - message: 'users: each of alsoDatabases must be one of databases'
               rule: '!has(self.users) || self.users.all(u, !has(u.alsoDatabases) || u.alsoDatabases.all(a, has(self.databases) && self.databases.exists(d, d.name == a)))'
-            - message: replication.mode sync needs replicasPerShard of at least 1
-              rule: self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1
             - message: replication.keepChangeStreams needs replicasPerShard of at least 1
               rule: '!(has(self.replication.keepChangeStreams) && self.replication.keepChangeStreams) || self.replicasPerShard >= 1'
             - message: replication.keepChangeStreams needs version 17 or newer; to upgrade, set version and moves.enabled
