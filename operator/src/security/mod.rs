@@ -143,7 +143,12 @@ pub fn complete<Call>(
         files.set(REVISION, hash(files.iter().flat_map(|(name, text)| [name, text])));
     }
     let is_new = live.as_ref().and_then(|live| live.get(REVISION)) != files.get(REVISION);
-    report(plan, seen, next.waiting.or(is_new.then(|| "Applying new certificates or tokens.".to_owned())));
+    let is_applying = is_new || tokens::is_pending(secured, &tokens);
+    report(
+        plan,
+        seen,
+        next.waiting.or(is_applying.then(|| "Applying new certificates or tokens.".to_owned())),
+    );
     publish_ca(plan, secured, &files);
     if let Some(admin) = planned(plan, &admin) {
         admin

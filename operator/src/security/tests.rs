@@ -299,6 +299,15 @@ fn tokens_are_generated_replaced_and_revoked_and_the_members_are_never_open_mean
 }
 
 #[test]
+fn a_resource_is_not_settled_before_its_members_have_an_added_token() {
+    let mut world = World::new(tls(true, false));
+    world.settle();
+
+    world.auth = serde_json::from_value(json!({"tokens": [{"name": "app"}, {"name": "reports"}]})).unwrap();
+    assert_eq!(world.reconcile().1, Reason::Securing);
+}
+
+#[test]
 fn only_the_spec_opens_or_closes_the_members() {
     for seed in seeds(80) {
         let mut random = fastrand::Rng::with_seed(seed);

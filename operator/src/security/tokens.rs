@@ -107,6 +107,12 @@ pub(super) fn next<Call>(
     Tokens { open: false, tokens }
 }
 
+/// Whether the members get a generated token only in a later round, when its Secret is stored.
+pub(super) fn is_pending(secured: &Secured<'_>, next: &Tokens) -> bool {
+    let is_missing = |wanted: &AuthToken| next.tokens.iter().all(|token| token.name != wanted.name);
+    !next.open && wanted(secured).iter().any(|token| token.secret_ref.is_none() && is_missing(token))
+}
+
 /// All that a client with this token needs, apart from the CA.
 fn connection(secured: &Secured<'_>, token: &str) -> BTreeMap<String, ByteString> {
     let Some((auth, members)) = secured.auth.as_ref().zip(secured.members.first()) else {
