@@ -14,6 +14,10 @@ data:
     end
     local ready = conditions.Ready
     local problem = holds("Degraded") and conditions.Degraded.reason
+    if problem == "Unauthenticated" then
+      -- The resource works as it did before the upgrade, so it must not hold up a sync.
+      problem = false
+    end
     if ready == nil or status.observedGeneration ~= obj.metadata.generation then
       return {status = "Progressing", message = "Waiting for the operator"}
     elseif holds("Stalled") then

@@ -1,4 +1,4 @@
-# One member with one copy of each file, for trying things out. Clients connect to files:8080.
+# One member with one copy of each file, for trying things out. The Secret files-token-app has the connection data.
 apiVersion: quartet.dev/v1alpha1
 kind: StorageCluster
 metadata:

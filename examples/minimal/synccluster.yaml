@@ -1,4 +1,4 @@
-# One member, for trying things out. Clients connect to demo:8100.
+# One member, for trying things out. The Secret demo-token-app has the connection data.
 apiVersion: quartet.dev/v1alpha1
 kind: SyncCluster
 metadata:

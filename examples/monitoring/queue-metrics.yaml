@@ -1,5 +1,5 @@
-# Gives Prometheus the metrics of each queue of the SyncCluster `demo`, which has `tls` and `auth`. docs/metrics.md explains it.
-# Add {name: prometheus, readOnly: true} to its auth.tokens, and apply this in its namespace, where the Secrets are.
+# Gives Prometheus the metrics of each queue of the SyncCluster `demo`. docs/metrics.md explains it.
+# Set its auth.tokens to [{name: app}, {name: prometheus, readOnly: true}], and apply this in its namespace, where the Secrets are.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata: {name: demo-queues}

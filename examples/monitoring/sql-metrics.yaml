@@ -44,7 +44,7 @@ spec:
             - --no-collector.database
             - --no-collector.bgwriter
           env:
-            - {name: DATA_SOURCE_URI, value: "store:5432/app?sslmode=disable"} # with `tls`: sslmode=require
+            - {name: DATA_SOURCE_URI, value: "store:5432/app?sslmode=disable"} # with `tls.required`: sslmode=require
             - {name: DATA_SOURCE_USER, value: metrics}
             - {name: DATA_SOURCE_PASS, valueFrom: {secretKeyRef: {name: store-metrics, key: password}}}
           ports: [{name: queries, containerPort: 9187}]

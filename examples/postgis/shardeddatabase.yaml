@@ -6,7 +6,6 @@ spec:
   version: "15"
   image: quartet-postgres-15-extensions:TAG # as printed by release/extensions
   shards: 2
-  replication: {mode: sync}
   databases:
     - name: app
       extensions: [postgis]

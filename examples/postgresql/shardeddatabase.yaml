@@ -6,7 +6,6 @@ spec:
   version: "17"
   shards: 1
   replicasPerShard: 2
-  replication: {mode: sync} # a commit waits for one replica
   storage: {size: 50Gi, maxSize: 500Gi} # the StorageClass must allow expansion
   resources:
     requests: {cpu: "1", memory: 4Gi}

@@ -1,4 +1,4 @@
-# Survives the loss of a zone. Applications that update the same rows concurrently connect to shop-writer.
+# Survives the loss of a zone.
 apiVersion: quartet.dev/v1alpha1
 kind: GaleraCluster
 metadata:

@@ -7,7 +7,6 @@ spec:
   version: "17"
   shards: 4 # a change needs moves.enabled
   replicasPerShard: 2
-  replication: {mode: sync}
   storage:
     size: 50Gi
     # storageClassName: one that allows expansion

@@ -5,11 +5,10 @@ metadata:
   name: demo
 spec:
   replicas: 5
-  partitions: 16 # cannot be changed
   storage:
     size: 5Gi
     # storageClassName: one that allows expansion
-  queue: {maxBytes: 512Mi}
+  queue: {maxBytes: 1Gi}
   cache: {maxBytes: 256Mi}
   resources:
     requests: {cpu: "1", memory: 4Gi}

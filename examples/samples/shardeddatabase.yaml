@@ -7,7 +7,6 @@ spec:
   shards: 2
   replicasPerShard: 1
   replication:
-    mode: async
     applyDelay: 5s
   router:
     replicas: 3

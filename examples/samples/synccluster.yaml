@@ -4,5 +4,6 @@ metadata:
   name: demo
 spec:
   replicas: 3
+  partitions: 8 # shows how queues and keys are distributed; the default is 1
   storage:
     size: 1Gi

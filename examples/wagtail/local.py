@@ -1,5 +1,7 @@
 # Wagtail's settings for the forwarded ports. In a pod, use cms-db:5432, cms-cache:6379 and cms-files:9000.
-# The credentials come from PGPASSWORD, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+# The credentials come from PGPASSWORD, REDIS_PASSWORD, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+import os
+
 from .base import STORAGES
 
 DATABASES = {
@@ -15,6 +17,7 @@ CACHES = {
     "default": {
         "BACKEND": "django.core.cache.backends.redis.RedisCache",
         "LOCATION": "redis://127.0.0.1:26379",
+        "OPTIONS": {"password": os.environ["REDIS_PASSWORD"]},
     }
 }
 SESSION_ENGINE = "django.contrib.sessions.backends.cache"

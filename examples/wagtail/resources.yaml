@@ -26,7 +26,6 @@ metadata: {name: cms-db}
 spec:
   shards: 1
   replicasPerShard: 1
-  replication: {mode: sync}
   databases: [{name: app}]
   users: [{name: app, database: app}]
   backup:

@@ -5,7 +5,6 @@ metadata: {name: cms-restored}
 spec:
   shards: 1
   replicasPerShard: 1
-  replication: {mode: sync}
   databases: [{name: app}]
   users: [{name: app, database: app}]
   restore:

@@ -5,9 +5,6 @@ metadata:
 spec:
   shards: 2
   replicasPerShard: 1
-  replication:
-    # A failover must not lose an order whose message is deleted.
-    mode: sync
   databases:
     - name: app
       initSql: "CREATE TABLE orders (id bigint PRIMARY KEY, item text NOT NULL)"
