@@ -103,9 +103,11 @@ async fn statuses(stage: &Stage, dir: &Path) {
     let Ok(list) = stage.api::<Pod>().list(&ListParams::default()).await else { return };
     for pod in &list.items {
         let name = pod.name_any();
+        let resource = pod.labels().get("app.kubernetes.io/instance").unwrap_or(&name);
+        let token = stage.credentials(resource).await.unwrap_or_default().token;
         for (port, page) in PAGES.into_iter().filter(|(port, _)| has_port(pod, *port)) {
             let Ok(base) = stage.pod_url(&name, port).await else { continue };
-            let text = match stage.get_json(&format!("{base}/{page}")).await {
+            let text = match stage.get_json_with(&format!("{base}/{page}"), token.as_deref()).await {
                 Ok(value) => serde_json::to_string_pretty(&value).unwrap_or_default(),
                 Err(error) => format!("{error:#}\n"),
             };

@@ -16,6 +16,7 @@ mod console;
 mod deadline;
 mod durations;
 mod earlier;
+mod endpoint;
 mod faults;
 mod forward;
 mod galera_cluster;

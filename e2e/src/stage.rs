@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{Namespace, Pod, Secret, Service};
 use kube::api::{AttachParams, DeleteParams, DynamicObject, ListParams, LogParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
@@ -12,8 +13,8 @@ use tokio::io::AsyncReadExt;
 
 use crate::cluster::images::Images;
 use crate::cluster::ready::pod_is_ready;
-use crate::cluster::routes;
 use crate::cluster::servers::Server;
+use crate::cluster::{OPERATOR_NAMESPACE, routes};
 use crate::faults::target::Target;
 use crate::objects;
 use crate::wait::until;
@@ -28,6 +29,7 @@ const ANY_SPEED: Duration = Duration::from_mins(2);
 const HTTP_DEADLINE: Duration = Duration::from_secs(5);
 const EXEC_DEADLINE: Duration = Duration::from_mins(1);
 
+const CONSOLE: &str = "quartet-console";
 /// Label of the namespaces of scenarios.
 pub const LABEL: &str = "quartet.dev/scenario";
 
@@ -224,7 +226,16 @@ impl Stage {
 
     /// Returns JSON, or an error if the status is not 2xx.
     pub async fn get_json(&self, url: &str) -> Result<Value> {
-        let answer = self.http.get(url).send().await?;
+        self.get_json_with(url, None).await
+    }
+
+    pub async fn get_json_with(&self, url: &str, token: Option<&str>) -> Result<Value> {
+        let mut request = self.http.get(url);
+        if let Some(token) = token {
+            request = request.bearer_auth(token);
+        }
+
+        let answer = request.send().await?;
         let (status, text) = (answer.status(), answer.text().await?);
         if !status.is_success() {
             bail!("{url} returned {status}: {text}");
@@ -239,4 +250,20 @@ impl Stage {
         client.get(url).send().await?.error_for_status()?;
         Ok(())
     }
+
+    /// The URL of the chart's console, and its login token.
+    pub async fn console(&self) -> Result<(String, String)> {
+        let service =
+            Api::<Service>::namespaced(self.client.clone(), OPERATOR_NAMESPACE).get(CONSOLE).await?;
+        let address = service.spec.and_then(|spec| spec.cluster_ip).context("the console has no address")?;
+        let secret = Api::<Secret>::namespaced(self.client.clone(), OPERATOR_NAMESPACE).get(CONSOLE).await?;
+        Ok((format!("http://{address}:8080"), text_of(&secret, "token")?))
+    }
+}
+
+pub fn text_of(secret: &Secret, key: &str) -> Result<String> {
+    let value = secret.data.as_ref().and_then(|data| data.get(key));
+    let ByteString(value) =
+        value.with_context(|| format!("Secret {} has no key {key}", secret.name_any()))?;
+    Ok(String::from_utf8(value.clone())?)
 }

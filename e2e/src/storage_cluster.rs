@@ -8,10 +8,10 @@ use quartet_crds::storage_cluster::StorageCluster;
 use sha2::{Digest, Sha256};
 
 use crate::command::Command;
+use crate::endpoint::HttpKind;
 use crate::subject::{Kind, Subject};
 use crate::wait::until;
 
-pub(crate) const CLIENT_PORT: u16 = 8080;
 /// kube-proxy updates the routes of a Service a moment after the pods are ready.
 const ROUTE_DEADLINE: Duration = Duration::from_mins(2);
 
@@ -21,10 +21,15 @@ impl Kind for StorageCluster {
     const READY_DEADLINE: Duration = Duration::from_mins(4);
 }
 
+impl HttpKind for StorageCluster {
+    const CLIENT_PORT: u16 = 8080;
+    const PRIVATE_PATH: &str = "/files";
+}
+
 impl Subject<StorageCluster> {
     /// A client for any member, through the Service. Waits until a member responds.
     pub async fn client(&self) -> Result<StorageClient> {
-        let client = StorageClient::new(&self.stage.service_url(&self.name, CLIENT_PORT).await?)?;
+        let client = self.endpoint().await?.storage_client()?;
         until(&format!("Service {} to respond", self.name), ROUTE_DEADLINE, async || {
             ensure!(client.is_ready().await?, "no member is ready");
             Ok(())

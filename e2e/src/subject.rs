@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::try_join_all;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use k8s_openapi::{ByteString, NamespaceResourceScope};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::core::object::HasStatus;
 use kube::{Api, Resource, ResourceExt};
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::faults::target::Target;
 use crate::faults::volume::VolumeDir;
 use crate::objects::MANAGER;
-use crate::stage::Stage;
+use crate::stage::{Stage, text_of};
 use crate::wait::until;
 
 /// One of Quartet's kinds.
@@ -63,7 +63,7 @@ impl CommonStatus {
 pub struct Subject<K> {
     pub stage: Stage,
     pub name: String,
-    /// The applied spec.
+    /// The spec that the API server stored when it was applied, with all defaults.
     pub(crate) spec: Value,
     kind: PhantomData<K>,
 }
@@ -78,7 +78,8 @@ impl<K: Kind> Subject<K> {
         let object = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": {"name": name}, "spec": spec,
         });
-        stage.apply(&object.to_string()).await?;
+        let mut stored = stage.apply(&object.to_string()).await?.pop().context("nothing was applied")?;
+        let spec = stored.data["spec"].take();
         Ok(Self { stage: stage.clone(), name: name.to_owned(), spec, kind: PhantomData })
     }
 
@@ -230,9 +231,7 @@ impl<K: Kind> Subject<K> {
     }
 
     pub async fn secret_value(&self, secret: &str, key: &str) -> Result<String> {
-        let data = self.stage.api::<Secret>().get(secret).await?.data.unwrap_or_default();
-        let ByteString(value) = data.get(key).with_context(|| format!("Secret {secret} has no key {key}"))?;
-        Ok(String::from_utf8(value.clone())?)
+        text_of(&self.stage.api::<Secret>().get(secret).await?, key)
     }
 
     /// UIDs of the PersistentVolumeClaims by name.

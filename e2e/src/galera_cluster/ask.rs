@@ -6,12 +6,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use jiff::Timestamp;
+use mysql_async::prelude::Queryable;
 use quartet_client::galera::{CHECK_PORT, MemberState, PeerReport};
 
 use super::{Cluster, DATABASE, StateTransfer};
+use crate::load::bank::Account;
 use crate::wait::until;
 
 const SOCKET: &str = "/run/mysqld/mysqld.sock";
+/// Enough for one of two proxies to use each of its members.
+const CONNECTIONS: usize = 12;
 const PEER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The status variables `wsrep_%` of a server.
@@ -103,4 +107,31 @@ impl Cluster {
         ensure!(sums.iter().all(|other| other == first), "the members differ: {sums:?}");
         Ok(())
     }
+
+    /// Checks that port 3306 of both Services leads to the writer, and port 3300 to all members.
+    pub async fn check_routing(&self) -> Result<()> {
+        let status = self.status().await?;
+        for account in [self.account().await?, self.writer_account().await?] {
+            let served = serving_members(&account).await?;
+            ensure!(
+                served.iter().eq(&status.primary),
+                "{served:?} serve, and the writer is {:?}",
+                status.primary
+            );
+        }
+
+        let served = serving_members(&self.balanced_account().await?).await?;
+        ensure!(served.len() == status.members.len(), "balanced connections went only to {served:?}");
+        Ok(())
+    }
+}
+
+async fn serving_members(account: &Account) -> Result<BTreeSet<String>> {
+    let mut served = BTreeSet::new();
+    for _ in 0..CONNECTIONS {
+        let mut conn = account.connect().await?;
+        served.extend(conn.query_first::<String, _>("SELECT @@wsrep_node_name").await?);
+        conn.disconnect().await?;
+    }
+    Ok(served)
 }

@@ -24,6 +24,7 @@ pub const READY_DEADLINE: Duration = Duration::from_mins(5);
 pub const DATABASE: &str = "beauty";
 pub const USER: &str = "app";
 const MYSQL_PORT: u16 = 3306;
+const BALANCED_PORT: u16 = 3300;
 
 pub type Cluster = Subject<GaleraCluster>;
 
@@ -65,12 +66,17 @@ impl Subject<GaleraCluster> {
         Ok(self.member_pods().await?.iter().map(restarts).collect())
     }
 
-    /// The load's account at the main Service, whose proxies distribute connections to all members.
+    /// The load's account at the usual port of the main Service, which leads to the writer.
     pub async fn account(&self) -> Result<Account> {
         self.account_at(&self.name).await
     }
 
-    /// The same account at the Service of the single writer.
+    /// The same account at the port that distributes connections to all members.
+    pub async fn balanced_account(&self) -> Result<Account> {
+        Ok(Account { port: BALANCED_PORT, ..self.account().await? })
+    }
+
+    /// The same account at the Service that has only the writer.
     pub async fn writer_account(&self) -> Result<Account> {
         self.account_at(&format!("{}-writer", self.name)).await
     }

@@ -45,8 +45,19 @@ pub struct LoadedCluster {
 }
 
 impl LoadedCluster {
+    pub async fn create_balanced(stage: &Stage) -> Result<Self> {
+        Self::balanced(stage, Cluster::spec(MEMBERS), Options::default()).await
+    }
+
     pub async fn create(stage: &Stage) -> Result<Self> {
         Self::with(stage, Cluster::spec(MEMBERS), Options::default()).await
+    }
+
+    /// The clients use all members, for scenarios about the clients of a member that is not the writer.
+    pub async fn balanced(stage: &Stage, spec: Value, options: Options) -> Result<Self> {
+        let cluster = Cluster::create(stage, NAME, spec).await?;
+        let load = load(&cluster, &cluster.balanced_account().await?, options).await?;
+        Ok(Self { cluster, load })
     }
 
     pub async fn with(stage: &Stage, spec: Value, options: Options) -> Result<Self> {

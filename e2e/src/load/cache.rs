@@ -11,6 +11,7 @@ use quartet_history::cache::{CacheAnswer, CacheRequest, check};
 
 use super::record::Record;
 use super::{Clients, Stop};
+use crate::endpoint::Endpoint;
 use crate::wait::until;
 use crate::witness::Application;
 
@@ -28,13 +29,12 @@ pub struct CacheLoad {
 }
 
 impl CacheLoad {
-    /// `urls` has one URL per member.
-    pub fn start(application: Application, urls: &[String]) -> Result<Self> {
+    pub fn start(application: Application, members: &[Endpoint]) -> Result<Self> {
         let record = Record::new(application);
         let mut clients = Clients::default();
-        for (number, url) in (0..).zip(urls) {
+        for (number, endpoint) in (0..).zip(members) {
             for place in 0..CLIENTS_PER_MEMBER {
-                let member = SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE);
+                let member = endpoint.sync_client()?.timeout(ATTEMPT_DEADLINE);
                 let client = Client { number, place, member, record: Arc::clone(&record) };
                 clients.add(|stop| client.work(stop));
             }

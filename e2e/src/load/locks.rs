@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::record::{PAUSE, Record, Report};
 use super::{Clients, Stop};
+use crate::endpoint::Endpoint;
 use crate::wait::until;
 use crate::witness::Application;
 
@@ -34,8 +35,7 @@ pub struct LockLoad {
 }
 
 impl LockLoad {
-    /// `url` is that of the Service or of a member.
-    pub fn start(application: Application, url: &str, retry_deadline: Duration) -> Result<Self> {
+    pub fn start(application: Application, endpoint: &Endpoint, retry_deadline: Duration) -> Result<Self> {
         let record = Record::new(application);
         let mut clients = Clients::default();
         for number in 0..COMPETITORS * RESOURCES {
@@ -44,7 +44,7 @@ impl LockLoad {
                 owner: format!("worker-{number}"),
                 resource: format!("resource-{}", number % RESOURCES),
                 // Separate connections, so that the Service distributes the clients to all members.
-                member: SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE),
+                member: endpoint.sync_client()?.timeout(ATTEMPT_DEADLINE),
                 retry_deadline,
                 ttl_ms: if number.is_multiple_of(4) { 1_500 } else { 15_000 },
                 record: Arc::clone(&record),

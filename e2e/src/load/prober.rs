@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quartet_client::SyncClient;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
+use crate::endpoint::Endpoint;
 use crate::sync_cluster::{exclusive, name_in};
 use crate::wait::until;
 
@@ -39,9 +39,9 @@ pub struct Prober {
 impl Prober {
     /// Sends requests to these members in turn, one per `pace` for each partition. Each request acquires a lock again
     /// for its owner, which is replicated and written to disk like any other command.
-    pub fn start(urls: &[String], partitions: u16, pace: Duration) -> Result<Self> {
-        ensure!(!urls.is_empty(), "no members to probe");
-        let clients = urls.iter().map(|url| Ok(SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE)));
+    pub fn start(members: &[Endpoint], partitions: u16, pace: Duration) -> Result<Self> {
+        ensure!(!members.is_empty(), "no members to probe");
+        let clients = members.iter().map(|member| Ok(member.sync_client()?.timeout(ATTEMPT_DEADLINE)));
         let clients = clients.collect::<Result<Vec<_>>>()?;
         Ok(Self::with(partitions, pace, move |partition, turn| {
             let client = clients[turn % clients.len()].clone();

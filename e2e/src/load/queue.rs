@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::record::Record;
 use super::{Clients, Stop};
+use crate::endpoint::Endpoint;
 use crate::wait::until;
 use crate::witness::Application;
 
@@ -27,21 +28,20 @@ const STOP_DEADLINE: Duration = Duration::from_secs(90);
 pub struct QueueLoad {
     record: Arc<Record<QueueRequest, QueueAnswer>>,
     clients: Clients,
-    urls: Vec<String>,
+    members: Vec<Endpoint>,
 }
 
 impl QueueLoad {
-    /// `urls` has one URL per member.
-    pub fn start(application: Application, urls: &[String]) -> Result<Self> {
+    pub fn start(application: Application, members: &[Endpoint]) -> Result<Self> {
         let record = Record::new(application);
         let mut clients = Clients::default();
-        let each = urls.iter().flat_map(|url| [url; CLIENTS_PER_MEMBER as usize]);
-        for (number, url) in (0..).zip(each) {
-            let member = SyncClient::new(url)?.timeout(ATTEMPT_DEADLINE);
+        let each = members.iter().flat_map(|member| [member; CLIENTS_PER_MEMBER as usize]);
+        for (number, endpoint) in (0..).zip(each) {
+            let member = endpoint.sync_client()?.timeout(ATTEMPT_DEADLINE);
             let client = Client { number, member, record: Arc::clone(&record) };
             clients.add(|stop| client.work(stop));
         }
-        Ok(Self { record, clients, urls: urls.to_vec() })
+        Ok(Self { record, clients, members: members.to_vec() })
     }
 
     /// Waits until each queue has delivered a message after this call.
@@ -68,7 +68,7 @@ impl QueueLoad {
     /// Stops all clients, empties the queues and checks all responses.
     pub async fn stop(mut self) -> Result<()> {
         self.clients.stop(STOP_DEADLINE).await?;
-        let client = SyncClient::new(self.urls.first().context("no member")?)?;
+        let client = self.members.first().context("no member")?.sync_client()?;
         let mut left = BTreeMap::new();
         for number in 0..QUEUES {
             left.insert(queue(number), empty(&client, &queue(number)).await?);

@@ -127,7 +127,7 @@ impl Admin {
 async fn routers(stage: Stage) -> Result<()> {
     let admin = Admin::new(&stage).await?;
     let spec = json!({
-        "shards": 1, "replicasPerShard": 1, "replication": {"mode": "sync"}, "storage": {"size": "512Mi"},
+        "shards": 1, "replicasPerShard": 1, "storage": {"size": "512Mi"},
         "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigint PRIMARY KEY, value text)"}],
         "sharding": [{"table": "data", "column": "id", "hash": {}}],
         "users": [{"name": "app", "database": "app"}],
@@ -208,7 +208,7 @@ async fn lost_shard(stage: Stage) -> Result<()> {
 
 async fn other_class(stage: Stage) -> Result<()> {
     let admin = Admin::new(&stage).await?;
-    let spec = json!({"replicas": 1, "partitions": 2, "storage": {"size": "64Mi"}});
+    let spec = json!({"replicas": 1, "storage": {"size": "64Mi"}});
     let cluster = sync_cluster::Cluster::create(&stage, "demo", spec).await?;
     let locks = HeldLocks::acquire(&cluster, Duration::from_hours(1)).await?;
 

@@ -1,33 +1,40 @@
 //! Requests to single members: at their pods' addresses, and on the admin port.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use anyhow::{Context, Result};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Pod;
 use quartet_client::SyncClient;
-use quartet_client::admin::{self, AdminClient, MemberReport};
+use quartet_client::admin::MemberReport;
+use quartet_crds::sync_cluster::SyncCluster;
 
 use super::{CLIENT_PORT, Cluster, READY_DEADLINE, REQUEST_DEADLINE};
+use crate::endpoint::{Endpoint, HttpKind};
 use crate::wait::until;
 
+impl HttpKind for SyncCluster {
+    const CLIENT_PORT: u16 = CLIENT_PORT;
+    const PRIVATE_PATH: &str = "/status";
+}
+
 impl Cluster {
-    /// The URLs of all members whose pods have an address, by ordinal.
-    pub async fn member_urls(&self) -> Result<BTreeMap<u16, String>> {
-        let pods = self.pods().await?;
-        Ok(pods.iter().filter_map(|pod| Some((ordinal(pod)?, url(pod)?))).collect())
+    /// All members whose pods have an address, by ordinal.
+    pub async fn member_endpoints(&self) -> Result<BTreeMap<u16, Endpoint>> {
+        let credentials = self.stage.credentials(&self.name).await?;
+        let endpoint = |pod: &Pod| Some(Endpoint { url: url(pod)?, credentials: credentials.clone() });
+        Ok(self.pods().await?.iter().filter_map(|pod| Some((ordinal(pod)?, endpoint(pod)?))).collect())
     }
 
     pub async fn member(&self, ordinal: u16) -> Result<SyncClient> {
-        let url = self.stage.pod_url(&self.pod(ordinal), CLIENT_PORT).await?;
-        Ok(SyncClient::new(&url)?.timeout(self.stage.speed_limit(REQUEST_DEADLINE).min(5 * REQUEST_DEADLINE)))
+        let client = self.member_endpoint(ordinal).await?.sync_client()?;
+        Ok(client.timeout(self.stage.speed_limit(REQUEST_DEADLINE).min(5 * REQUEST_DEADLINE)))
     }
 
     /// The leader of each partition, from the first member that knows all of them.
     pub async fn leaders(&self) -> Result<BTreeMap<u16, u16>> {
         let mut seen = "no member has an address".to_owned();
-        for (ordinal, url) in self.member_urls().await? {
-            match SyncClient::new(&url)?.timeout(REQUEST_DEADLINE).status().await {
+        for (ordinal, member) in self.member_endpoints().await? {
+            match member.sync_client()?.timeout(REQUEST_DEADLINE).status().await {
                 Err(error) => seen = format!("member {ordinal}: {error}"),
                 Ok(status) => {
                     let led: BTreeMap<u16, u16> = status
@@ -56,31 +63,21 @@ impl Cluster {
         led.into_iter().max_by_key(|(_, partitions)| partitions.len()).context("no partition has a leader")
     }
 
-    /// The current token for the members' admin port, from the Secret.
-    pub async fn token(&self) -> Result<String> {
-        let secret = self.stage.api::<Secret>().get(&format!("{}-admin", self.name)).await?;
-        let token = secret.data.and_then(|mut data| data.remove("token")).context("no token")?;
-        Ok(String::from_utf8(token.0)?.trim().to_owned())
-    }
-
     /// The member's report to the operator.
     pub async fn report(&self, ordinal: u16) -> Result<MemberReport> {
-        self.report_with(ordinal, &self.token().await?).await
+        self.report_with(ordinal, &self.admin_token().await?).await
     }
 
     /// The same with another token.
     pub async fn report_with(&self, ordinal: u16, token: &str) -> Result<MemberReport> {
-        let pod = self.stage.api::<Pod>().get(&self.pod(ordinal)).await?;
-        let address = pod.status.and_then(|status| status.pod_ip).context("the pod has no address")?;
-        let address: IpAddr = address.parse()?;
-        let member = AdminClient::new(REQUEST_DEADLINE)?.member((address, admin::PORT).into(), token);
+        let member = self.admin_client(ordinal, token, REQUEST_DEADLINE).await?;
         Ok(member.report().await?)
     }
 
     /// Resident memory of each member, from its metrics.
     pub async fn resident_bytes(&self) -> Result<BTreeMap<u16, u64>> {
         let mut members = BTreeMap::new();
-        for (ordinal, url) in self.member_urls().await? {
+        for (ordinal, Endpoint { url, .. }) in self.member_endpoints().await? {
             let text =
                 quartet_client::http().build()?.get(format!("{url}/metrics")).send().await?.text().await?;
             members.insert(ordinal, resident(&text).with_context(|| format!("metrics of member {ordinal}"))?);

@@ -43,10 +43,10 @@ impl Cluster {
     ) -> Result<LostLeader<F>> {
         let (member, led) = self.leader().await?;
         let target = self.target(member).await?;
-        let mut urls = self.member_urls().await?;
-        urls.remove(&member);
-        let survivors: Vec<_> = urls.keys().copied().collect();
-        let prober = Prober::start(&urls.into_values().collect::<Vec<_>>(), self.partitions(), pace)?;
+        let mut others = self.member_endpoints().await?;
+        others.remove(&member);
+        let survivors: Vec<_> = others.keys().copied().collect();
+        let prober = Prober::start(&others.into_values().collect::<Vec<_>>(), self.partitions(), pace)?;
         prober.wait_all_respond(SOON).await?;
         let partitions = self.member(survivors[0]).await?.status().await?.partitions;
         let terms = partitions.iter().filter(|partition| led.contains(&partition.id));

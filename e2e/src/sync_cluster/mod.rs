@@ -21,7 +21,7 @@ use crate::wait::until;
 pub const READY_DEADLINE: Duration = Duration::from_mins(4);
 const CLIENT_PORT: u16 = 8100;
 /// The default of the spec.
-const PARTITIONS: u16 = 8;
+const PARTITIONS: u16 = 1;
 /// kube-proxy updates the routes of a Service a moment after the pods are ready.
 const ROUTE_DEADLINE: Duration = Duration::from_mins(2);
 /// For one request to a member that may be down.
@@ -49,25 +49,20 @@ impl Subject<SyncCluster> {
             .collect()
     }
 
-    /// The URL of the Service.
-    pub async fn url(&self) -> Result<String> {
-        self.stage.service_url(&self.name, CLIENT_PORT).await
-    }
-
     /// A client for any member, through the Service. Waits until a member responds.
     pub async fn client(&self) -> Result<SyncClient> {
-        let url = self.url().await?;
+        let endpoint = self.endpoint().await?;
         until(&format!("Service {} to respond", self.name), ROUTE_DEADLINE, async || {
-            self.stage.responds(&format!("{url}/readyz"), REQUEST_DEADLINE).await
+            self.stage.responds(&format!("{}/readyz", endpoint.url), REQUEST_DEADLINE).await
         })
         .await?;
-        Ok(SyncClient::new(&url)?)
+        endpoint.sync_client()
     }
 }
 
 /// A spec that needs few resources, for tests with many clusters or recreated members.
 pub fn small(replicas: u16) -> Value {
-    json!({"replicas": replicas, "partitions": 2, "storage": {"size": "64Mi"}})
+    json!({"replicas": replicas, "storage": {"size": "64Mi"}})
 }
 
 /// Incarnations of the members, in order.

@@ -36,12 +36,12 @@ impl Bucket {
         Self { name, endpoint: format!("http://{address}"), address, key, ca: None }
     }
 
-    /// Creates a StorageCluster of one member in a namespace of its own, which the caller clears.
+    /// Creates a StorageCluster of one member in a namespace of its own, which the caller clears. `https`: how pods reach it.
     pub async fn beside(stage: &Stage, https: bool) -> Result<(Self, Cluster)> {
         let (name, scenario) = ("backups", format!("{}-bucket", stage.namespace.trim_start_matches("e2e-")));
         let own = Stage::create(stage.client.clone(), &scenario, stage.images.clone()).await?;
         let spec = json!({
-            "replicas": 1, "storage": {"size": "2Gi"}, "tls": {"enabled": https},
+            "replicas": 1, "storage": {"size": "2Gi"},
             "s3": {"buckets": [{"name": name}], "keys": [{"name": "app"}]},
         });
         let server = Cluster::create_within(&own, "files", spec, SOON).await?;

@@ -31,11 +31,7 @@ impl Saved for Bank {
     const CREDENTIAL: (&str, &str) = ("demo-user-app", "password");
 
     fn spec(replicas: u16) -> Value {
-        with(
-            &with(&Cluster::spec(replicas), "tls", json!({"enabled": true})),
-            "proxy",
-            json!({"replicas": 1}),
-        )
+        with(&Cluster::spec(replicas), "proxy", json!({"replicas": 1}))
     }
 
     async fn write(&mut self, cluster: &Cluster, mebibytes: usize) -> Result<()> {

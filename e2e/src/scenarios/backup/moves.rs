@@ -20,8 +20,7 @@ const DEADLINE: Duration = Duration::from_mins(8);
 pub(super) async fn run(stage: Stage) -> Result<()> {
     let (bucket, server) = Bucket::beside(&stage, true).await?;
     bucket.publish(&stage).await?;
-    let first =
-        with(&with(&spec::<Transfers>(3, 8), "version", json!("15")), "replication", json!({"mode": "sync"}));
+    let first = with(&spec::<Transfers>(3, 8), "version", json!("15"));
     let created =
         Cluster::create_within(&stage, NAME, with(&first, "backup", json!({"s3": bucket.s3()})), DEADLINE);
     let (cluster, mut saved) = (step("created", created).await?, Transfers::default());

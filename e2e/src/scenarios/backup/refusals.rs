@@ -16,7 +16,6 @@ use crate::wait::throughout;
 const FAILED: (&str, &str) = ("Ready", "RestoreFailed");
 /// Several attempts of the member.
 const WATCHED: Duration = Duration::from_secs(10);
-const CLIENT_PORT: u16 = 8100;
 
 pub(super) async fn run(stage: Stage) -> Result<()> {
     let (bucket, server) = Bucket::beside(&stage, false).await?;
@@ -60,7 +59,7 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
 }
 
 async fn serves_nothing(cluster: &Cluster) -> Result<()> {
-    let url = format!("{}/readyz", cluster.stage.pod_url(&cluster.pod(0), CLIENT_PORT).await?);
+    let url = format!("{}/readyz", cluster.member_endpoint(0).await?.url);
     throughout("the failed restore", WATCHED, async || {
         ensure!(is(&cluster.status().await?, "Ready", "True", "AllMembersReady").is_err(), "it is Ready");
         ensure!(cluster.stage.responds(&url, WATCHED).await.is_err(), "the member is ready for clients");

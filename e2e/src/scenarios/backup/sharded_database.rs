@@ -49,7 +49,6 @@ impl Saved for Transfers {
         let range = json!([{"shard": 0, "to": ACCOUNTS}, {"shard": 1, "from": ACCOUNTS}]);
         json!({
             "shards": 2, "replicasPerShard": u16::from(replicas > 1), "router": {"replicas": replicas},
-            "tls": {"enabled": true},
             "databases": [{"name": "app", "initSql": SCHEMA}],
             "sharding": [
                 {"table": "accounts", "column": "id", "range": range},

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::sync_cluster::Messages;
 use super::{NAME, SOON, Saved, steps, with};
 use crate::stage::Stage;
-use crate::sync_cluster::Cluster;
+use crate::sync_cluster::{Cluster, small};
 
 /// Does not wait, so that the cluster starts while the scenario does something else.
 pub async fn create(stage: &Stage, s3: &Value) -> Result<Cluster> {
@@ -24,5 +24,5 @@ pub async fn back_up_and_restore(cluster: &Cluster, s3: &Value) -> Result<()> {
 }
 
 fn spec(field: &str, s3: &Value) -> Value {
-    with(&with(&Messages::spec(1), "storage", json!({"size": "64Mi"})), field, json!({"s3": s3}))
+    with(&small(1), field, json!({"s3": s3}))
 }

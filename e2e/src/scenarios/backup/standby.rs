@@ -30,7 +30,6 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
     let region = server.stage;
     let mut spec = spec::<Transfers>(1, 0);
     spec["replicasPerShard"] = json!(1);
-    spec["replication"] = json!({"mode": "sync"});
 
     bucket.publish(&region).await?;
     let source = Cluster::create(&region, NAME, with(&spec, "backup", json!({"s3": bucket.s3()}))).await?;

@@ -53,6 +53,8 @@ impl Saved for Files {
     }
 
     async fn check(&self, cluster: &Cluster) -> Result<()> {
+        cluster.refuses(None).await?;
+
         let client = cluster.client().await?;
         for file in &self.kept {
             file.reads_back(&client).await?;

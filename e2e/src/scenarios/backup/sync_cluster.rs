@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quartet_client::{Credentials, SyncClient};
+use quartet_client::SyncClient;
 use quartet_crds::sync_cluster::SyncCluster;
 use serde_json::{Value, json};
 
@@ -27,15 +27,13 @@ impl Saved for Messages {
     type Kind = SyncCluster;
     const CREDENTIAL: (&str, &str) = ("demo-token-app", "token");
 
+    /// Each partition is saved separately. The short scenario has the default of one.
     fn spec(replicas: u16) -> Value {
-        json!({
-            "replicas": replicas, "partitions": 4, "queue": {"maxBytes": "1Gi"},
-            "tls": {"enabled": true}, "auth": {"tokens": [{"name": "app"}]},
-        })
+        json!({"replicas": replicas, "partitions": 4, "queue": {"maxBytes": "1Gi"}})
     }
 
     async fn write(&mut self, cluster: &Cluster, mebibytes: usize) -> Result<()> {
-        let client = client(cluster).await?;
+        let client = cluster.client().await?;
         for queue in (0..QUEUES).cycle().take((mebibytes << 20) / (BATCH * MESSAGE_BYTES)) {
             let first = self.published[queue].len();
             ensure!(publish(&client, queue, first).await?, "queue {queue} is full");
@@ -47,7 +45,7 @@ impl Saved for Messages {
 
     /// The backup knows neither these tokens, nor that a queue was emptied.
     async fn write_late(&mut self, cluster: &Cluster) -> Result<Option<String>> {
-        let client = client(cluster).await?;
+        let client = cluster.client().await?;
         ensure!(drain(&client, 0, MESSAGE_BYTES).await? == self.published[0], "queue 0 has other messages");
         ensure!(publish(&client, 1, self.published[1].len()).await?, "queue 1 is full");
         self.tokens.extend(acquire(cluster, &client, "late", "old").await?);
@@ -55,7 +53,9 @@ impl Saved for Messages {
     }
 
     async fn check(&self, cluster: &Cluster) -> Result<()> {
-        let client = client(cluster).await?;
+        cluster.refuses(None).await?;
+
+        let client = cluster.client().await?;
         for (queue, published) in self.published.iter().enumerate() {
             let found = drain(&client, queue, MESSAGE_BYTES).await?;
             ensure!(found == *published, "queue {queue} has {} messages of {}", found.len(), published.len());
@@ -71,12 +71,6 @@ impl Saved for Messages {
         }
         Ok(())
     }
-}
-
-async fn client(cluster: &Cluster) -> Result<SyncClient> {
-    cluster.client().await?;
-    let token = Some(cluster.secret_value(&format!("{}-token-app", cluster.name), "token").await?);
-    Ok(SyncClient::with_credentials(&cluster.url().await?, &Credentials { ca: None, token })?)
 }
 
 /// One lock in each partition. Returns names and tokens.

@@ -81,6 +81,7 @@ pub(super) async fn emptied(stage: Stage) -> Result<()> {
 async fn with_rsync(stage: &Stage) -> Result<LoadedCluster> {
     let mut spec = Cluster::spec(MEMBERS);
     spec["sst"] = json!("rsync");
+    spec["tls"] = json!({"enabled": false});
     LoadedCluster::with(stage, spec, Options::default()).await
 }
 

@@ -1,6 +1,5 @@
 //! The basic functions of a GaleraCluster: replication, routing, passwords, status, metrics, statistics.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,9 +12,6 @@ use crate::stage::Stage;
 
 const MEMBERS: u16 = 3;
 const SOON: Duration = Duration::from_secs(30);
-const CONNECTIONS: usize = 12;
-/// The port that the previous system used.
-const LEGACY_PORT: u16 = 3300;
 const STATS_PORT: u16 = 8404;
 const PRODUCTS: u32 = 500;
 const TABLE: &str = "CREATE TABLE products (id INT UNSIGNED PRIMARY KEY, name VARCHAR(64) NOT NULL, \
@@ -35,8 +31,7 @@ pub(super) async fn written_once_read_everywhere(stage: Stage) -> Result<()> {
         let read = cluster.sql(ordinal, "SELECT COUNT(*), SUM(price) FROM beauty.products").await?;
         ensure!(read == [format!("{PRODUCTS}\t{}", sum())], "member {ordinal} reads {read:?}");
     }
-    spread(&cluster).await?;
-    one_writer(&cluster).await?;
+    cluster.check_routing().await?;
     bad_passwords_are_rejected(&cluster).await?;
     members_are_reported(&cluster).await?;
     statistics(&cluster).await
@@ -46,34 +41,6 @@ pub(super) async fn written_once_read_everywhere(stage: Stage) -> Result<()> {
 fn sum() -> String {
     let cents: u64 = (0..u64::from(PRODUCTS)).map(|id| id * 100 + id % 100).sum();
     format!("{}.{:02}", cents / 100, cents % 100)
-}
-
-/// The proxy distributes connections to all members.
-async fn spread(cluster: &Cluster) -> Result<()> {
-    let account = cluster.account().await?;
-    for port in [account.port, LEGACY_PORT] {
-        let served = servers(&Account { port, ..account.clone() }).await?;
-        ensure!(served.len() == usize::from(MEMBERS), "connections to {port} went only to {served:?}");
-    }
-    Ok(())
-}
-
-/// All proxies send connections to the writer's Service to the same member.
-async fn one_writer(cluster: &Cluster) -> Result<()> {
-    let served = servers(&cluster.writer_account().await?).await?;
-    let primary = cluster.status().await?.primary;
-    ensure!(served.iter().eq(primary.iter()), "writers were sent to {served:?}, the status says {primary:?}");
-    Ok(())
-}
-
-async fn servers(account: &Account) -> Result<BTreeSet<String>> {
-    let mut served = BTreeSet::new();
-    for _ in 0..CONNECTIONS {
-        let mut conn = account.connect().await?;
-        served.extend(conn.query_first::<String, _>("SELECT @@wsrep_node_name").await?);
-        conn.disconnect().await?;
-    }
-    Ok(served)
 }
 
 /// Members are in the status and in the metrics.

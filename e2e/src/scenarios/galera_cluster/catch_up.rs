@@ -8,7 +8,9 @@ use quartet_client::galera::TRANSFER_PORTS;
 use serde_json::json;
 
 use super::bad_volumes::pause_during_sst;
-use super::stand::{LoadedCluster, MEMBERS, RECOVERY_DEADLINE, SERVER, SOON, Victims, all_except};
+use super::stand::{
+    LoadedCluster, MEMBERS, RECOVERY_DEADLINE, ROLLOUT_DEADLINE, SERVER, SOON, Victims, all_except,
+};
 use crate::faults::Fault;
 use crate::faults::network::{self, Stream};
 use crate::faults::process;
@@ -87,7 +89,7 @@ async fn catches_up(test: &LoadedCluster, joiner: u16, failure: Failure) -> Resu
 
 /// The donor does not notice immediately that the joiner was killed, and the joiner's next server starts at once.
 pub(super) async fn joiner_killed(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = LoadedCluster::create_balanced(&stage).await?;
     for joiner in 0..MEMBERS {
         pause_during_sst(&test, joiner).await?;
         let target = test.cluster.target(joiner).await?;
@@ -124,6 +126,8 @@ pub(super) async fn joiner_or_donor_lost(stage: Stage) -> Result<()> {
         }
     }
     println!("    with rsync:");
+    test.cluster.change(json!({"tls": {"enabled": false}})).await?;
+    test.cluster.ready(ROLLOUT_DEADLINE).await?;
     test.cluster.change(json!({"sst": "rsync"})).await?;
     test.wait_recovered().await?;
     lose(&test, Lost::Joiner, PARTIAL_BYTES).await.context("joiner lost during an SST with rsync")?;

@@ -36,7 +36,7 @@ fn pools() -> Options {
 pub(super) async fn rolled_and_scaled(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(MEMBERS);
     spec["image"] = json!(images::old_mariadb(&Paths::find()?, &Progress::default()).await?.to_string());
-    let test = LoadedCluster::with(&stage, spec, pools()).await?;
+    let test = LoadedCluster::balanced(&stage, spec, pools()).await?;
     // Each client may be disconnected twice: by the first member that restarts and by the last one.
     step(&test, "restarted one by one", restart(), MEMBERS, 2).await?;
     let before = version(&test).await?;
@@ -52,8 +52,8 @@ pub(super) async fn rolled_and_scaled(stage: Stage) -> Result<()> {
 pub(super) async fn upgraded(stage: Stage) -> Result<()> {
     let (mut spec, wanted) =
         (Cluster::spec(MEMBERS), stage.server.context("the scenario has no server")?.version);
-    (spec["version"], spec["tls"]) = (json!("10.11"), json!({"enabled": true}));
-    let test = LoadedCluster::with(&stage, spec, pools()).await?;
+    spec["version"] = json!("10.11");
+    let test = LoadedCluster::balanced(&stage, spec, pools()).await?;
     let before = version(&test).await?;
     step(&test, "upgraded", json!({"version": wanted}), MEMBERS, 2).await?;
     let after = version(&test).await?;
@@ -69,7 +69,7 @@ fn restart() -> serde_json::Value {
 pub(super) async fn queued(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(MEMBERS);
     spec["proxy"] = json!({"queueTimeout": format!("{}s", QUEUE.as_secs())});
-    let test = LoadedCluster::with(&stage, spec, pools()).await?;
+    let test = LoadedCluster::balanced(&stage, spec, pools()).await?;
     step(&test, "restarted one by one", restart(), MEMBERS, 1).await?;
     test.finish().await?.one_reconnect_at_most()
 }
@@ -123,7 +123,7 @@ fn check_disconnects(test: &LoadedCluster, what: &str, since: Instant, most: usi
 /// Drains the hosts one by one like `kubectl drain`: evicts all pods at once, and repeats that while the
 /// PodDisruptionBudget refuses. Meanwhile it must refuse to evict a second member.
 pub(super) async fn drained(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::with(&stage, Cluster::spec(MEMBERS), pools()).await?;
+    let test = LoadedCluster::balanced(&stage, Cluster::spec(MEMBERS), pools()).await?;
     let client = client_without_retries(Some(CONTEXT)).await?;
     let pods: Api<Pod> = Api::namespaced(client, &stage.namespace);
     for member in 0..MEMBERS {

@@ -21,7 +21,7 @@ const UPDATES: u32 = 250;
 pub(super) async fn same_few_rows(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS)).await?;
     let clients = Options { workers: 24, pace: MOMENT, rest: MOMENT, accounts: 10, ..Options::default() };
-    let load = load(&cluster, &cluster.account().await?, clients).await?;
+    let load = load(&cluster, &cluster.balanced_account().await?, clients).await?;
     until("conflicts between the clients", SOON, async || {
         let conflicts = load.with_report(|report| report.conflicts);
         ensure!(conflicts >= CONFLICTS_MIN, "{conflicts} of {CONFLICTS_MIN}");
@@ -34,7 +34,7 @@ pub(super) async fn same_few_rows(stage: Stage) -> Result<()> {
 /// Each client repeatedly reads a number and writes it back increased by one.
 pub(super) async fn read_and_written(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS)).await?;
-    let writer = cluster.writer_account().await?;
+    let writer = cluster.account().await?;
     let mut conn = writer.connect().await?;
     conn.query_drop("CREATE TABLE counters (id INT PRIMARY KEY, value INT UNSIGNED NOT NULL)").await?;
     conn.query_drop("INSERT INTO counters VALUES (1, 0)").await?;

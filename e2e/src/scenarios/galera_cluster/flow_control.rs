@@ -37,7 +37,7 @@ async fn locked(cluster: &Cluster, at_a_time: Duration) -> anyhow::Error {
 }
 
 pub(super) async fn blocks_writes(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = LoadedCluster::create_balanced(&stage).await?;
     let cluster = &test.cluster;
     let name = cluster.pod(SLOW);
     let names = [name.as_str()];
@@ -65,7 +65,7 @@ pub(super) async fn blocks_writes(stage: Stage) -> Result<()> {
 /// A server that is blocked by a lock still reports itself as Primary after the others have died, because Galera
 /// reports the lost majority only after all earlier writes.
 pub(super) async fn blocked_and_alone(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = LoadedCluster::create_balanced(&stage).await?;
     let cluster = &test.cluster;
     let held = async {
         let is_blocked = async || {

@@ -38,7 +38,7 @@ pub(super) async fn clients_do_not_wait(stage: Stage) -> Result<()> {
 async fn pause_server(test: &LoadedCluster, member: u16) -> Result<()> {
     let (cluster, restarts) = (&test.cluster, test.cluster.member_restarts().await?);
     let name = cluster.pod(member);
-    let readers = Readers::start(&cluster.account().await?);
+    let readers = Readers::start(&cluster.balanced_account().await?);
     readers.reach(&name).await?;
     let pause = process::pause_named(&cluster.target(member).await?, SERVER).await?;
     let since = Instant::now();

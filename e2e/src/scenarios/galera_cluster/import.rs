@@ -15,7 +15,7 @@ const DENIED: u16 = 1142;
 
 pub(super) async fn from_a_running_server(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(1);
-    (spec["tls"], spec["proxy"]) = (json!({"enabled": true}), json!({"replicas": 1}));
+    spec["proxy"] = json!({"replicas": 1});
     spec["users"][0]["replication"] = json!(true);
     let old = Cluster::create(&stage, "old", spec).await?;
     let account = old.account().await?;

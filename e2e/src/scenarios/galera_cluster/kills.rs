@@ -36,7 +36,7 @@ pub(super) async fn writer(stage: Stage) -> Result<()> {
 }
 
 pub(super) async fn one_and_two(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = LoadedCluster::create_balanced(&stage).await?;
     for victims in [Victims::Servers, Victims::Containers] {
         for member in 0..MEMBERS {
             let what = format!("{victims:?} of member {member} killed");

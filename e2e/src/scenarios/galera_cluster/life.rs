@@ -16,11 +16,9 @@ use crate::wait::until;
 const HIBERNATION_DEADLINE: Duration = Duration::from_mins(4);
 const DELETION_DEADLINE: Duration = Duration::from_mins(3);
 
-/// With TLS and under load: one member, three members, different rows, one server killed, all pods killed, deletion.
+/// Under load: one member, three members, different rows, one server killed, all pods killed, deletion.
 pub(super) async fn whole(stage: Stage) -> Result<()> {
-    let mut spec = Cluster::spec(1);
-    spec["tls"] = json!({"enabled": true});
-    let cluster = Cluster::create(&stage, NAME, spec).await?;
+    let cluster = Cluster::create(&stage, NAME, Cluster::spec(1)).await?;
     until("the system tables to have time zones", SOON, async || {
         let time = cluster.sql(0, "SELECT CONVERT_TZ('2030-01-01 12:00', 'UTC', 'Asia/Tokyo')").await?;
         ensure!(time.concat().contains("21:00"), "noon is {time:?} in Tokyo");

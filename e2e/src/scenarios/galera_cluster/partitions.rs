@@ -111,10 +111,11 @@ pub(super) async fn paused(stage: Stage) -> Result<()> {
     test.finish().await.map(drop)
 }
 
-/// These scenarios mostly wait for timeouts, so their clients leave the processors to other scenarios.
+/// These scenarios mostly wait for timeouts, so their clients leave the processors to other scenarios. They write to all
+/// members, so that both sides of a partition get writes.
 async fn lightly_loaded(stage: &Stage) -> Result<LoadedCluster> {
     let pace = Duration::from_millis(200);
-    LoadedCluster::with(stage, Cluster::spec(MEMBERS), Options { pace, rest: pace, ..Options::default() })
+    LoadedCluster::balanced(stage, Cluster::spec(MEMBERS), Options { pace, rest: pace, ..Options::default() })
         .await
 }
 

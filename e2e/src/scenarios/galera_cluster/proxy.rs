@@ -34,10 +34,10 @@ const IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// Isolates each member from its peers, then desynchronizes each. It still responds, but must get no queries.
 pub(super) async fn no_query_reaches_an_unusable_member(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = LoadedCluster::create_balanced(&stage).await?;
     let cluster = &test.cluster;
     // After a reload, HAProxy's old process keeps these connections, but no longer checks the members.
-    let mut clients = Clients::start(&cluster.account().await?);
+    let mut clients = Clients::start(&cluster.balanced_account().await?);
     for member in 0..MEMBERS {
         clients.reach(&cluster.pod(member)).await?;
     }

@@ -1,4 +1,4 @@
-//! The writer's Service must lead to one member at a time, even while the writer changes.
+//! Port 3306 of both Services must lead to one member at a time, even while the writer changes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -31,9 +31,10 @@ const SERVER_ID: &str = "SELECT CONCAT(@@wsrep_node_name, ' ', VARIABLE_VALUE) F
 
 pub(super) async fn one_at_a_time(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS)).await?;
-    let (answers, account) = (Answers::default(), cluster.writer_account().await?);
+    let answers = Answers::default();
+    let accounts = [cluster.account().await?, cluster.writer_account().await?];
     let mut clients = JoinSet::new();
-    for _ in 0..CLIENTS {
+    for account in accounts.iter().cycle().take(CLIENTS) {
         let (answers, account) = (answers.clone(), account.clone());
         clients.spawn(async move {
             loop {

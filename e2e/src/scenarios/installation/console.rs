@@ -2,14 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{Secret, Service};
-use kube::Api;
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 use crate::browser::{Browser, Window};
-use crate::cluster::OPERATOR_NAMESPACE;
 use crate::console::{HOSTILE, is_escaped};
 use crate::faults::process;
 use crate::paths::Paths;
@@ -17,16 +13,15 @@ use crate::stage::Stage;
 use crate::wait::until;
 use crate::{galera_cluster, sync_cluster};
 
-const CONSOLE: &str = "quartet-console";
 const SOON: Duration = Duration::from_mins(2);
 
 pub(super) async fn used(stage: Stage) -> Result<()> {
-    let tls = json!({"enabled": true, "required": true});
+    let tls = json!({"required": true});
     let spec = json!({"replicas": 3, "storage": {"size": "1Gi"}, "tls": tls});
-    let of_locks = json!({"replicas": 3, "tls": tls, "auth": {"tokens": [{"name": "app"}]}});
+    let of_locks = json!({"replicas": 3, "tls": tls});
     let shop = galera_cluster::Cluster::create(&stage, "shop", spec);
     let (shop, locks) = tokio::try_join!(shop, sync_cluster::Cluster::create(&stage, "locks", of_locks))?;
-    let (url, token) = url_and_token(&stage).await?;
+    let (url, token) = stage.console().await?;
     let pages = |kind: &str, name: &str| format!("{url}/{kind}/{}/{name}", stage.namespace);
     Browser::during(&Paths::find()?, async |browser| {
         let (one, other) = (browser.window().await?, browser.window().await?);
@@ -40,15 +35,6 @@ pub(super) async fn used(stage: Stage) -> Result<()> {
         hanging_member(&one, &locks, &pages("sync", &locks.name)).await
     })
     .await
-}
-
-async fn url_and_token(stage: &Stage) -> Result<(String, String)> {
-    let service = Api::<Service>::namespaced(stage.client.clone(), OPERATOR_NAMESPACE).get(CONSOLE).await?;
-    let address = service.spec.and_then(|spec| spec.cluster_ip).context("the console has no address")?;
-    let secret = Api::<Secret>::namespaced(stage.client.clone(), OPERATOR_NAMESPACE).get(CONSOLE).await?;
-    let ByteString(token) =
-        secret.data.unwrap_or_default().remove("token").context("the console's Secret has no token")?;
-    Ok((format!("http://{address}:8080"), String::from_utf8(token)?))
 }
 
 async fn log_in(window: &Window, url: &str, token: &str) -> Result<()> {

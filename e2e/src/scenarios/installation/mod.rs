@@ -1,11 +1,13 @@
-//! What a new user meets first: the chart, the CRDs, the examples, the quickstart and the console.
+//! What a new user meets first: the chart, the CRDs, the defaults, the examples, the quickstart and the console.
 
-mod admission;
+pub(super) mod admission;
+
 mod chart;
 #[cfg(feature = "long")]
 mod console;
 mod examples;
 mod quickstart;
+mod safe_defaults;
 
 use std::time::Duration;
 
@@ -21,6 +23,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the same for the other three kinds";
     "tutorial" = quickstart::tutorial, exclusive, within_mins(20):
         "with the commands of docs/tutorial.md, Wagtail keeps its documents through a failover and a restore";
+    "safe-defaults" = safe_defaults::run, on_kind, core, no_faults:
+        "the shortest manifests refuse strangers and plain peers, and their Secrets work unchanged; auth.open opens";
     "admission-rules" = admission::rules:
         "each validation rule of the CRDs rejects what it should, and nothing else";
     "examples" = examples::accepted:

@@ -1,4 +1,4 @@
-//! Rows in two tables, written through all members.
+//! Rows in two tables.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ async fn fill(account: &Account, table: &str) -> Result<usize> {
     Ok(rows)
 }
 
-/// False if the server is read-only. Each batch has its own connection, which may lead to any member.
+/// False if the server is read-only. Each batch has its own connection.
 pub async fn insert(account: &Account, table: &str, first: usize) -> Result<bool> {
     let rows: Vec<_> =
         (first..first + BATCH).map(|id| format!("({id}, {})", body(&id.to_string()))).collect();

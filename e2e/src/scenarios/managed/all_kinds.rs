@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::try_join;
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quartet_client::queue::{Consume, Publish, Settle};
 use serde_json::{Value, json};
 
 use super::tables;
 use super::writes::Writes;
+use crate::load::bank::Account;
 use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::storage_cluster::Uploaded;
@@ -43,7 +45,7 @@ impl AllKinds {
         let mut galera = galera_cluster::Cluster::spec(3);
         galera["databases"][0]["initSql"] = json!("CREATE TABLE numbers (number BIGINT PRIMARY KEY)");
         Ok(Self {
-            sync: sync_cluster::Cluster::apply(stage, "demo", with(json!({"partitions": 4}))).await?,
+            sync: sync_cluster::Cluster::apply(stage, "demo", with(json!({"replicas": 3}))).await?,
             storage: storage_cluster::Cluster::apply(stage, "files", with(json!({"replicas": 3}))).await?,
             galera: galera_cluster::Cluster::apply(stage, "shop", with(galera)).await?,
             sharded: sharded_database::Cluster::apply(stage, "store", with(tables::spec())).await?,
@@ -55,6 +57,17 @@ impl AllKinds {
         self.storage.change(spec.clone()).await?;
         self.galera.change(spec.clone()).await?;
         self.sharded.change(spec.clone()).await
+    }
+
+    /// Keeps the volumes.
+    pub(super) async fn delete_with_pods(&self) -> Result<()> {
+        try_join!(
+            self.sync.delete_with_pods(READY_DEADLINE),
+            self.storage.delete_with_pods(READY_DEADLINE),
+            self.galera.delete_with_pods(READY_DEADLINE),
+            self.sharded.delete_with_pods(READY_DEADLINE),
+        )
+        .map(drop)
     }
 
     pub(super) async fn ready(&self) -> Result<()> {
@@ -72,6 +85,8 @@ pub(super) struct Data {
     messages: Writes<()>,
     files: Writes<Uploaded>,
     galera_rows: Writes<()>,
+    /// Through the port that leads to all members. The table has the negative numbers.
+    balanced_rows: Writes<()>,
     sharded_rows: Writes<()>,
 }
 
@@ -85,6 +100,7 @@ impl Data {
             messages: Writes::new(&all.sync),
             files: Writes::new(&all.storage),
             galera_rows: Writes::new(&all.galera),
+            balanced_rows: Writes::new(&all.galera),
             sharded_rows: Writes::new(&all.sharded),
         };
         data.write_during(async { Ok(()) }).await?;
@@ -95,7 +111,8 @@ impl Data {
     pub(super) async fn write_during(&mut self, work: impl Future<Output = Result<()>>) -> Result<()> {
         let (all, ending) = (&self.all, Cell::new(false));
         let (sync, storage) = (all.sync.client().await?, all.storage.client().await?);
-        let (account, mut connection) = (all.galera.account().await?, None);
+        let mut writer = Inserter { account: all.galera.account().await?, connection: None };
+        let mut balanced = Inserter { account: all.galera.balanced_account().await?, connection: None };
         let mut router = all.sharded.client(&all.sharded.name).await?;
         let publish = async |number: i64| {
             let body = Some(number.to_string());
@@ -106,21 +123,14 @@ impl Data {
             Uploaded::upload(&storage, &format!("file-{number}"), usize::try_from(number % 50 * 997 + 1)?)
                 .await
         };
-        let insert = async |number: i64| {
-            let mut open = match connection.take() {
-                Some(open) => open,
-                None => account.connect().await?,
-            };
-            open.query_drop(format!("INSERT INTO numbers VALUES ({number})")).await?;
-            connection = Some(open);
-            Ok(())
-        };
+
         let route = async |number: i64| router.rows(&tables::insert(number)).await.map(drop);
         try_join!(
             Box::pin(async { work.await.map(|()| ending.set(true)) }),
             Box::pin(self.messages.run(&ending, publish)),
             Box::pin(self.files.run(&ending, upload)),
-            Box::pin(self.galera_rows.run(&ending, insert)),
+            Box::pin(self.galera_rows.run(&ending, async |number| writer.insert(number).await)),
+            Box::pin(self.balanced_rows.run(&ending, async |number| balanced.insert(-number).await)),
             Box::pin(self.sharded_rows.run(&ending, route)),
         )
         .map(drop)
@@ -135,9 +145,29 @@ impl Data {
             file.reads_back(&storage).await?;
         }
         all.galera.equal_everywhere(3, &["numbers"], SOON).await?;
-        let rows = all.galera.account().await?.connect().await?.query("SELECT number FROM numbers").await?;
+        let rows: Vec<i64> =
+            all.galera.account().await?.connect().await?.query("SELECT number FROM numbers").await?;
+        has_all("the balanced port", &self.balanced_rows, &rows.iter().map(|number| -number).collect())?;
         has_all("the GaleraCluster", &self.galera_rows, &rows.into_iter().collect())?;
         tables::check(&all.sharded, &self.sharded_rows.acknowledged.into_keys().collect()).await
+    }
+}
+
+/// A client of the GaleraCluster. It keeps its connection until a statement fails.
+struct Inserter {
+    account: Account,
+    connection: Option<Conn>,
+}
+
+impl Inserter {
+    async fn insert(&mut self, number: i64) -> Result<()> {
+        let mut open = match self.connection.take() {
+            Some(open) => open,
+            None => self.account.connect().await?,
+        };
+        open.query_drop(format!("INSERT INTO numbers VALUES ({number})")).await?;
+        self.connection = Some(open);
+        Ok(())
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use mysql_async::prelude::Queryable;
 use quartet_client::queue::Publish;
-use quartet_client::{StorageClient, SyncClient};
 use quartet_crds::galera_cluster::GaleraCluster;
 use quartet_crds::sharded_database::ShardedDatabase;
 use quartet_crds::storage_cluster::StorageCluster;
@@ -14,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::all_kinds::{QUEUE, consume_all, has_all};
 use super::writes::Writes;
+use crate::endpoint::Endpoint;
 use crate::faults::target::Target;
 use crate::load::bank::Account;
 use crate::storage_cluster::Uploaded;
@@ -46,26 +46,24 @@ pub(super) trait Client: Sized {
     }
 }
 
-pub(super) struct Messages {
-    url: String,
-}
+pub(super) struct Messages(Endpoint);
 
 impl Client for Messages {
     type Kind = SyncCluster;
     type Answer = ();
 
     fn spec() -> Value {
-        json!({"replicas": 3, "partitions": 4})
+        json!({"replicas": 3})
     }
 
     async fn new(cluster: &sync_cluster::Cluster) -> Result<Self> {
-        Ok(Self { url: cluster.url().await? })
+        cluster.endpoint().await.map(Self)
     }
 
     async fn write(&self, number: i64) -> Result<()> {
         let message =
             Publish { queue: QUEUE.to_owned(), body: Some(number.to_string()), ..Publish::default() };
-        SyncClient::new(&self.url)?.publish(&message).await?;
+        self.0.sync_client()?.publish(&message).await?;
         Ok(())
     }
 
@@ -74,9 +72,7 @@ impl Client for Messages {
     }
 }
 
-pub(super) struct Files {
-    url: String,
-}
+pub(super) struct Files(Endpoint);
 
 impl Client for Files {
     type Kind = StorageCluster;
@@ -87,11 +83,11 @@ impl Client for Files {
     }
 
     async fn new(cluster: &storage_cluster::Cluster) -> Result<Self> {
-        Ok(Self { url: cluster.stage.service_url(&cluster.name, storage_cluster::CLIENT_PORT).await? })
+        cluster.endpoint().await.map(Self)
     }
 
     async fn write(&self, number: i64) -> Result<Uploaded> {
-        Uploaded::upload(&StorageClient::new(&self.url)?, &format!("file-{number}"), 1000).await
+        Uploaded::upload(&self.0.storage_client()?, &format!("file-{number}"), 1000).await
     }
 
     async fn check(&self, cluster: &storage_cluster::Cluster, writes: &Writes<Uploaded>) -> Result<()> {
@@ -147,7 +143,7 @@ impl Client for ShardedRows {
     fn spec() -> Value {
         let ranges = json!([{"shard": 0, "to": 0}, {"shard": 1, "from": 0}]);
         json!({
-            "shards": 2, "replicasPerShard": 1, "replication": {"mode": "sync"}, "storage": {"size": "1Gi"},
+            "shards": 2, "replicasPerShard": 1, "storage": {"size": "1Gi"},
             "databases": [{"name": "app", "initSql": TABLE}],
             "sharding": [{"table": "numbers", "column": "number", "range": ranges}],
             "users": [{"name": "app", "database": "app"}],

@@ -105,7 +105,7 @@ async fn forgotten_lock(cluster: &galera_cluster::Cluster) -> Result<()> {
 async fn leaked_connections(cluster: &galera_cluster::Cluster) -> Result<()> {
     const TOO_MANY_CONNECTIONS: u16 = 1040;
     const LEAKED_MAX: usize = 5000;
-    let account = cluster.writer_account().await?;
+    let account = cluster.account().await?;
 
     let mut leaked = Vec::new();
     loop {
@@ -123,7 +123,7 @@ async fn leaked_connections(cluster: &galera_cluster::Cluster) -> Result<()> {
 
 pub(super) async fn delayed_replicas(stage: Stage) -> Result<()> {
     let mut spec = ShardedRows::spec();
-    spec["replication"]["applyDelay"] = json!("10m");
+    spec["replication"] = json!({"applyDelay": "10m"});
 
     under_writes::<ShardedRows>(&stage, spec, async |cluster| {
         let is_healthy = async || is(&cluster.status().await?, "Degraded", "False", "Healthy").map(drop);
@@ -138,7 +138,7 @@ pub(super) async fn long_alter(stage: Stage) -> Result<()> {
     const COSTLY: &str = "LENGTH(SHA2(REPEAT(id, 1000000), 512)) > 0";
 
     under_writes::<GaleraRows>(&stage, GaleraRows::spec(), async |cluster| {
-        let mut migration = cluster.writer_account().await?.connect().await?;
+        let mut migration = cluster.account().await?.connect().await?;
         migration.query_drop("CREATE TABLE large (id INT PRIMARY KEY); INSERT INTO large VALUES (0)").await?;
 
         for rows in (0..20).map(|round| 1 << round) {

@@ -63,6 +63,10 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a ShardedDatabase loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
     "routine-galera" = routine::run::<clients::GaleraRows>, on_kind, exclusive, within_mins(40), never_in_turn, no_faults:
         "a GaleraCluster loses no write to evictions, new volumes, restarts, scaling and hibernation in a seeded order";
-    "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120), never_in_turn, no_faults:
-        "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write, and its backups are restored";
+    "upgrade-release" = upgrade::running::run, on_kind, exclusive, within_mins(120), never_in_turn, no_faults:
+        "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: no write is lost, no client is locked out, no stored field changes";
+    "upgrade-volumes" = upgrade::recreated::on_volumes, on_kind, exclusive, within_mins(120), never_in_turn, no_faults:
+        "that commit's manifests are applied to its retained volumes: all data is there, with TLS and closed to strangers";
+    "upgrade-backups" = upgrade::recreated::from_backups, on_kind, exclusive, within_mins(120), never_in_turn, no_faults:
+        "that commit's backups of all kinds are restored: all data is there, and closed to strangers";
 };

@@ -21,7 +21,7 @@ pub(super) async fn all_commands(stage: Stage) -> Result<()> {
         ensure!(output.contains(wanted), "{line}: {wanted:?} is missing in {output}");
         Ok(())
     };
-    let all = AllKinds::apply(&stage, &json!({"tls": {"enabled": true}})).await?;
+    let all = AllKinds::apply(&stage, &json!({})).await?;
     all.storage.change(json!({"s3": {"buckets": [{"name": "backups"}], "keys": [{"name": "app"}]}})).await?;
     let mut data = Box::pin(Data::fill(&all)).await?;
 

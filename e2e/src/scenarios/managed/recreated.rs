@@ -16,12 +16,15 @@ pub(super) async fn adopted(stage: Stage) -> Result<()> {
     let all = AllKinds::apply(&stage, &json!({})).await?;
     let data = Box::pin(Data::fill(&all)).await?;
     let password = all.sharded.secret_value("store-app", "password").await?;
+    let credentials = stage.credentials("demo").await?;
+
     orphan(&all.sync).await?;
     orphan(&all.storage).await?;
     orphan(&all.galera).await?;
     orphan(&all.sharded).await?;
     AllKinds::apply(&stage, &json!({})).await?.ready().await?;
     ensure!(all.sharded.secret_value("store-app", "password").await? == password, "the password has changed");
+    ensure!(stage.credentials("demo").await? == credentials, "the token has changed");
     Box::pin(data.check()).await
 }
 
@@ -38,10 +41,7 @@ pub(super) async fn elsewhere(stage: Stage) -> Result<()> {
     let first = Stage::create(stage.client.clone(), "managed-volumes-first", stage.images.clone()).await?;
     let all = AllKinds::apply(&first, &json!({})).await?;
     let mut data = Box::pin(Data::fill(&all)).await?;
-    all.sync.delete_with_pods(READY_DEADLINE).await?;
-    all.storage.delete_with_pods(READY_DEADLINE).await?;
-    all.galera.delete_with_pods(READY_DEADLINE).await?;
-    all.sharded.delete_with_pods(READY_DEADLINE).await?;
+    all.delete_with_pods().await?;
     for claim in first.api::<PersistentVolumeClaim>().list(&ListParams::default()).await? {
         hand_over(&claim, &stage).await?;
     }

@@ -26,7 +26,7 @@ const NAMES: [&str; 4] = ["demo", "files", "shop", "store"];
 pub(super) async fn turned_on(stage: Stage) -> Result<()> {
     let paths = Paths::find()?;
     packages::install(&paths, packages::TLS_TOOLS).await?;
-    let all = AllKinds::apply(&stage, &json!({})).await?;
+    let all = AllKinds::apply(&stage, &json!({"tls": {"enabled": false}})).await?;
     let clients = Clients { all: all.clone(), folder: paths.output().join("tls") };
     std::fs::create_dir_all(&clients.folder)?;
     let mut data = Data::fill(&all).await?;
@@ -144,11 +144,13 @@ impl Clients {
             std::fs::write(&ca, value(&secret, "ca.crt").await?)?;
         }
         let (ca, scheme) = (ca.display().to_string(), if tls { "https" } else { "http" });
+        let token = self.stage().credentials(name).await?.token.unwrap_or_default();
         let curl = |port: u16, path: &str, body: &str| {
             let resolve = format!("{host}:{port}:{address}");
             let curl =
                 Command::new("curl").args(["-fsS", "--noproxy", "*", "--resolve", &resolve, "--json", body]);
-            curl.args(tls.then_some(["--cacert", &ca]).into_iter().flatten())
+            curl.args(["--oauth2-bearer", &token])
+                .args(tls.then_some(["--cacert", &ca]).into_iter().flatten())
                 .arg(format!("{scheme}://{host}:{port}{path}"))
         };
         let table = format!("t{}", uuid::Uuid::new_v4().simple());

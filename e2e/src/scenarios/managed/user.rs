@@ -46,7 +46,9 @@ pub(super) async fn unknown(stage: Stage) -> Result<()> {
 
     // The other method of transfers, with a group that no image knows either.
     all.galera.delete_with_pods(READY_DEADLINE).await?;
-    let spec = json!({"sst": "rsync", "proxy": {"replicas": 1}, "securityContext": {"runAsUser": USER}});
+    let spec = json!({
+        "sst": "rsync", "tls": {"enabled": false}, "proxy": {"replicas": 1}, "securityContext": {"runAsUser": USER},
+    });
     has_transferred(&Cluster::create_within(&stage, "rsync", spec, READY_DEADLINE).await?).await
 }
 

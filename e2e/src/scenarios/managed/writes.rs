@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use jiff::Timestamp;
+use quartet_client::ClientError;
 use tokio::time::MissedTickBehavior;
 
 use crate::subject::{Kind, Subject};
@@ -95,6 +96,9 @@ impl<T> Writes<T> {
                     left -= usize::from(ending.get());
                 }
                 Err(error) => {
+                    let is_locked_out =
+                        matches!(error.downcast_ref(), Some(ClientError::Refused { status: 401, .. }));
+                    ensure!(!is_locked_out, "{} has locked its client out: {error:#}", self.resource);
                     ensure!(
                         last.elapsed() < self.outage_max,
                         "{} accepts no writes: {error:#}",

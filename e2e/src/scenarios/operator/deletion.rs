@@ -152,16 +152,13 @@ async fn columns(stage: &Stage) -> Result<()> {
         titles == ["NAME", "READY", "REASON", "MEMBERS", "LEADER", "VERSION", "AGE", "PROBLEM"],
         "columns:\n{output}"
     );
-    // LEADER contains a space: `kept-1 (2/2)`. PROBLEM is empty.
+    // LEADER contains a space: `kept-1 (1/1)`. PROBLEM is empty.
     let [name, ready, reason, members, leader, led, version, age] = row.as_slice() else {
         anyhow::bail!("the number of values differs from that of columns:\n{output}");
     };
     let all = (*name, *ready, *reason, *members) == ("kept", "True", "AllMembersReady", "3/3");
     ensure!(all && leader.starts_with("kept-"), "values:\n{output}");
-    ensure!(
-        ["(1/2)", "(2/2)"].contains(led) && version.contains('.') && !age.is_empty(),
-        "values:\n{output}"
-    );
+    ensure!(*led == "(1/1)" && version.contains('.') && !age.is_empty(), "values:\n{output}");
     let wide = kubectl.run().args(["get", "sync", "-o", "wide"]).text().await?;
     ensure!(wide.contains("MESSAGE"), "no MESSAGE with the short name and `-o wide`:\n{wide}");
     plan_is_settled(stage, &kubectl).await

@@ -170,11 +170,11 @@ async fn accepted_specs(stage: &Stage) -> Result<Duration> {
 
 /// Damages and deletes the Secret of the admin token. Members must use the new token without a restart.
 pub(super) async fn token(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 1, "partitions": 1, "storage": {"size": "64Mi"}});
+    let spec = json!({"replicas": 1, "storage": {"size": "64Mi"}});
     let cluster = Cluster::create_within(&stage, "demo", spec, READY).await?;
     let secrets = stage.api::<Secret>();
     let before = secrets.get("demo-admin").await?;
-    let (lost, pod) = (cluster.token().await?, cluster.target(0).await?);
+    let (lost, pod) = (cluster.admin_token().await?, cluster.target(0).await?);
     cluster.report(0).await.context("with the old token")?;
     secrets.delete("demo-admin", &DeleteParams::default()).await?;
     let made = until("a new token", RESTORE_MAX, async || {
@@ -207,6 +207,7 @@ pub(super) async fn token(stage: Stage) -> Result<()> {
     let refused = refused.downcast::<AdminError>()?;
     ensure!(matches!(refused, AdminError::Refused { status: 403, .. }), "{refused:?}");
     cluster.ready(READY).await.context("with the new token")?;
+    cluster.refuses(None).await.context("after its Secret was emptied")?;
     ensure!(cluster.target(0).await? == pod, "the new token restarted the member");
     Ok(())
 }

@@ -42,7 +42,7 @@ pub(super) async fn hibernated(stage: Stage) -> Result<()> {
 }
 
 pub(super) async fn paused(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 1, "partitions": 1, "storage": {"size": "64Mi"}});
+    let spec = json!({"replicas": 1, "storage": {"size": "64Mi"}});
     let cluster = Cluster::create_within(&stage, "paused", spec, READY).await?;
     cluster.change(json!({"paused": true})).await?;
     cluster.condition("Ready", "Unknown", "Paused", SOON).await?;

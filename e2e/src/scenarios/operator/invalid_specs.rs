@@ -64,7 +64,7 @@ pub(super) async fn refused(stage: Stage) -> Result<()> {
     let made = try_join_all(bad().map(|(name, spec, reason, field)| {
         let stage = &stage;
         async move {
-            let mut whole = json!({"replicas": 1, "partitions": 1});
+            let mut whole = json!({"replicas": 1});
             if let (Some(whole), Some(fields)) = (whole.as_object_mut(), spec.as_object()) {
                 whole.extend(fields.clone());
             }
@@ -92,9 +92,9 @@ pub(super) async fn refused(stage: Stage) -> Result<()> {
 }
 
 pub(super) async fn last_accepted(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 3, "partitions": 4, "storage": {"size": "64Mi"}});
+    let spec = json!({"replicas": 3, "storage": {"size": "64Mi"}});
     let cluster = Cluster::create_within(&stage, "demo", spec, READY).await?;
-    let load = LockLoad::start(cluster.application(), &cluster.url().await?, RETRY_DEADLINE)?;
+    let load = LockLoad::start(cluster.application(), &cluster.endpoint().await?, RETRY_DEADLINE)?;
     load.wait_served(SOON).await?;
 
     // No part of a refused spec takes effect, and lost objects are recreated according to the last accepted one.

@@ -38,7 +38,7 @@ pub(super) async fn enforced(stage: Stage) -> Result<()> {
     for (address, open, closed) in [
         (&member, &[8100, 6379][..], &[8101, 8199][..]),
         (&server, &[], &[3306, 4567, 8199, 8200]),
-        (&proxy, &[3306, 3307, 8404], &[8200]),
+        (&proxy, &[3300, 3306, 3307, 8404], &[8200]),
     ] {
         for port in open {
             wait_reached(&stage, address, *port, true).await?;
@@ -56,12 +56,12 @@ pub(super) async fn enforced(stage: Stage) -> Result<()> {
 
     let clients = json!({"networkPolicy": {"clients": {"from": [{"podSelector": {"matchLabels": {"role": "client"}}}]}}});
     try_join!(locks.change(clients.clone()), shop.change(clients))?;
-    for (address, port) in [(&member, 8100), (&proxy, 3306), (&proxy, 8404)] {
+    for (address, port) in [(&member, 8100), (&proxy, 3300), (&proxy, 3306), (&proxy, 8404)] {
         wait_reached(&stage, address, port, false).await?;
     }
     let role = Patch::Merge(json!({"metadata": {"labels": {"role": "client"}}}));
     stage.api::<Pod>().patch(OTHER_POD, &PatchParams::default(), &role).await?;
-    for (address, port) in [(&member, 8100), (&proxy, 3306), (&proxy, 8404)] {
+    for (address, port) in [(&member, 8100), (&proxy, 3300), (&proxy, 3306), (&proxy, 8404)] {
         wait_reached(&stage, address, port, true).await?;
     }
     enforced.heal().await

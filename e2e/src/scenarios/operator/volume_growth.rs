@@ -29,7 +29,7 @@ struct Sizes {
 }
 
 pub(super) async fn of_sync_cluster(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 1, "partitions": 1});
+    let spec = json!({"replicas": 1});
     growth::<SyncCluster>(stage, spec, Sizes { small: "64Mi", large: "128Mi" }).await
 }
 

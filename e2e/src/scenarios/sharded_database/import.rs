@@ -43,7 +43,7 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
         )
         .await?;
     let spec = json!({
-        "shards": 1, "router": {"replicas": 1}, "tls": {"enabled": true}, "import": {"uriSecretRef": {"name": OLD}},
+        "shards": 1, "router": {"replicas": 1}, "import": {"uriSecretRef": {"name": OLD}},
         "databases": [{"name": "app"}], "users": [{"name": "app", "database": "app"}],
     });
     let cluster = Cluster::apply(&stage, "store", spec).await?;

@@ -21,7 +21,7 @@ const WRITABLE: Duration = Duration::from_mins(1);
 fn spec(shards: u16, sharding: &Value, replicas: u16, replication: &Value) -> Value {
     json!({
         "shards": shards, "replicasPerShard": replicas, "replication": replication,
-        "storage": {"size": "512Mi"}, "tls": {"enabled": true},
+        "storage": {"size": "512Mi"},
         "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigint PRIMARY KEY, value text)"}],
         "sharding": [sharding],
         "reads": {"from": "replica"},
@@ -119,7 +119,7 @@ pub(super) async fn primaries_lost(stage: Stage) -> Result<()> {
 /// Kills one primary after the other while a client writes. All confirmed rows must exist at the end.
 async fn lose_primaries(stage: Stage, losses: &[Loss]) -> Result<()> {
     let hash = json!({"table": "data", "column": "id", "hash": {}});
-    let cluster = Cluster::create(&stage, "store", spec(1, &hash, 2, &json!({"mode": "sync"}))).await?;
+    let cluster = Cluster::create(&stage, "store", spec(1, &hash, 2, &json!({}))).await?;
     let mut client = cluster.client("store").await?;
     let (mut confirmed, mut next) = (Vec::new(), 1);
     client.write_on(&mut confirmed, &mut next, Instant::now(), WRITABLE).await?;

@@ -12,11 +12,11 @@ use crate::cluster::servers::{POSTGRES_17, POSTGRES_18};
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "sharded-primary-killed" = life::primary_killed, on_kind, by_default, no_copies:
-        "synchronous mode, a primary's pod killed: writes continue, no confirmed row is lost";
+        "a primary's pod killed: writes continue, no confirmed row is lost";
     "sharded-whole-life" = life::whole_life, on_kind, core:
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = life::primaries_lost, on_kind, exclusive, core, no_copies:
-        "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
+        "a primary's server, pod and host killed: writes continue, no confirmed row is lost";
     "sharded-import" = import::run, on_kind, no_faults:
         "an import from a plain PostgreSQL with TLS, under writes: equal rows, and nothing is left there";
     "sharded-change-streams" = streams::run, server(POSTGRES_17), on_kind, no_faults:

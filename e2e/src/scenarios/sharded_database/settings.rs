@@ -20,7 +20,7 @@ const PROMOTE: &str = "quartet.dev/promote";
 pub(super) async fn run(stage: Stage) -> Result<()> {
     let version = stage.server.context("the scenario has no server")?.version;
     let spec = json!({
-        "replication": {"mode": "sync"}, "router": {"replicas": 1}, "storage": {"size": "512Mi"},
+        "router": {"replicas": 1}, "storage": {"size": "512Mi"},
         "parameters": {"jit": false, "random_page_cost": 1.5},
         "databases": [{
             "name": "app", "locale": "de_DE.UTF-8", "extensions": ["pg_trgm", "pg_stat_statements"],

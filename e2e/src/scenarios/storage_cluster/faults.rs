@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quartet_client::storage::StorageClient;
 use serde_json::json;
 use tokio::sync::Mutex;
 
@@ -35,7 +34,7 @@ pub(super) async fn killed_and_flipped(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "files", json!({"replicas": MEMBERS})).await?;
     let files = killed(&cluster).await.context("members killed during uploads")?;
     for member in 0..MEMBERS {
-        let client = member_client(&cluster, member).await?;
+        let client = cluster.member_endpoint(member).await?.storage_client()?;
         for file in &files {
             file.reads_back(&client).await.with_context(|| format!("through member {member}"))?;
         }
@@ -88,7 +87,7 @@ async fn killed(cluster: &Cluster) -> Result<Vec<Uploaded>> {
 /// Flips a byte in one copy. Clients must never read it, and the copy must be replaced.
 async fn flipped(cluster: &Cluster, file: &Uploaded) -> Result<()> {
     let key = file.stored.file_key.to_string();
-    let (client, volume) = (member_client(cluster, 1).await?, cluster.volume(1).await?);
+    let (client, volume) = (cluster.member_endpoint(1).await?.storage_client()?, cluster.volume(1).await?);
     let before = shell(&volume.host, FLIP, &[&volume.path, &key, "300000"]).await?;
     let damaged = shell(&volume.host, CHECKSUM, &[&volume.path, &key]).await?;
     ensure!(before != damaged, "no byte was flipped");
@@ -100,9 +99,4 @@ async fn flipped(cluster: &Cluster, file: &Uploaded) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-async fn member_client(cluster: &Cluster, member: u16) -> Result<StorageClient> {
-    let url = cluster.stage.pod_url(&cluster.pod(member), 8080).await?;
-    Ok(StorageClient::new(&url)?)
 }

@@ -66,7 +66,7 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
 fn spec(replicas: u16) -> Value {
     json!({
         "replicas": replicas, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"},
-        "s3": {"buckets": [{"name": "backups"}], "keys": [{"name": "app"}]}, "tls": {"enabled": true},
+        "s3": {"buckets": [{"name": "backups"}], "keys": [{"name": "app"}]},
     })
 }
 

@@ -24,7 +24,7 @@ pub(super) async fn with_tls(stage: Stage) -> Result<()> {
     let paths = Paths::find()?;
     packages::install(&paths, packages::STORAGE_TOOLS).await?;
     let spec = json!({
-        "replicas": 1, "storage": {"size": "1Gi"}, "tls": {"enabled": true, "required": true},
+        "replicas": 1, "storage": {"size": "1Gi"}, "tls": {"required": true},
         "s3": {"buckets": [{"name": "media"}], "keys": [{"name": "app", "buckets": ["media"]}]},
     });
     Cluster::create(&stage, "files", spec).await?;

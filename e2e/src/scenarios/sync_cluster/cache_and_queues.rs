@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
+use super::partitioned;
 use crate::faults::process;
 use crate::load::{CacheLoad, QueueLoad};
 use crate::stage::Stage;
@@ -19,9 +20,9 @@ const PAUSE: Duration = Duration::from_secs(6);
 
 /// No member may return a value that was overwritten.
 pub(super) async fn cache(stage: Stage) -> Result<()> {
-    let cluster = Cluster::create(&stage, "cache", json!({"replicas": 3})).await?;
-    let urls: Vec<String> = cluster.member_urls().await?.into_values().collect();
-    let load = CacheLoad::start(cluster.application(), &urls)?;
+    let cluster = Cluster::create(&stage, "cache", partitioned(3)).await?;
+    let members: Vec<_> = cluster.member_endpoints().await?.into_values().collect();
+    let load = CacheLoad::start(cluster.application(), &members)?;
     load.wait_served(3, SOON).await?;
 
     let (home, led) = cluster.leader().await?;
@@ -65,8 +66,8 @@ pub(super) async fn cache(stage: Stage) -> Result<()> {
 /// No message may be lost, delivered again before its visibility timeout, or settled with a stale receipt.
 pub(super) async fn queues(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "queues", json!({"replicas": 3})).await?;
-    let urls: Vec<String> = cluster.member_urls().await?.into_values().collect();
-    let load = QueueLoad::start(cluster.application(), &urls)?;
+    let members: Vec<_> = cluster.member_endpoints().await?.into_values().collect();
+    let load = QueueLoad::start(cluster.application(), &members)?;
     load.wait_served(SOON).await?;
     for _ in 0..2 {
         let (leader, led) = cluster.leader().await?;

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quartet_client::admin::MemberState;
 use quartet_crds::sync_cluster::MemberRole;
-use serde_json::json;
 
 use super::held_locks::HeldLocks;
 use super::loaded::Loaded;
+use super::partitioned;
 use crate::cluster::hosts::shell;
 use crate::faults::process;
 use crate::faults::target::Target;
@@ -63,8 +63,8 @@ pub(super) async fn one_of_three(stage: Stage) -> Result<()> {
 }
 
 pub(super) async fn single(stage: Stage) -> Result<()> {
-    let cluster = Cluster::create(&stage, "alone", json!({"replicas": 1})).await?;
-    // Creates log records.
+    let cluster = Cluster::create(&stage, "alone", partitioned(1)).await?;
+    // Each partition adds records to the log.
     HeldLocks::acquire(&cluster, Duration::from_mins(15)).await?;
     let before = cluster.report(0).await?;
     let restarted = damage(&cluster, 0).await?;

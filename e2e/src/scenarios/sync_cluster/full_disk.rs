@@ -8,6 +8,7 @@ use quartet_client::{ClientError, SyncClient};
 use serde_json::json;
 
 use super::held_locks::HeldLocks;
+use super::partitioned;
 use crate::faults::volume::SmallVolumes;
 use crate::faults::{Fault, process};
 use crate::stage::Stage;
@@ -24,8 +25,9 @@ const RESTART_DEADLINE: Duration = Duration::from_mins(1);
 
 pub(super) async fn run(stage: Stage) -> Result<()> {
     let volumes = SmallVolumes::create(&stage.client, "quartet-e2e-full", MEBIBYTES).await?;
-    let storage = json!({"size": format!("{MEBIBYTES}Mi"), "storageClassName": volumes.class});
-    let cluster = Cluster::create(&stage, "locks", json!({"replicas": MEMBERS, "storage": storage})).await?;
+    let mut spec = partitioned(MEMBERS);
+    spec["storage"] = json!({"size": format!("{MEBIBYTES}Mi"), "storageClassName": volumes.class});
+    let cluster = Cluster::create(&stage, "locks", spec).await?;
     let client = cluster.client().await?;
     let mut held = HeldLocks::acquire(&cluster, TTL).await?;
 

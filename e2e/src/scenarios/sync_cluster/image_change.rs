@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use super::loaded::Loaded;
+use super::partitioned;
 use crate::cluster::images;
 use crate::cluster::ready::pod_is_ready;
 use crate::load::RETRY_DEADLINE;
@@ -31,7 +32,7 @@ const PACE: Duration = Duration::from_millis(50);
 const DECISION_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn rolled(stage: Stage) -> Result<()> {
-    let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    let loaded = Loaded::with(&stage, partitioned(3), RETRY_DEADLINE).await?;
     loaded.fill_cache().await?;
     let cluster = &loaded.cluster;
     let before: BTreeSet<_> = cluster.pods().await?.iter().filter_map(ResourceExt::uid).collect();

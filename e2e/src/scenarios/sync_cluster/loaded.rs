@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quartet_client::cache::Put;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::held_locks::HeldLocks;
 use crate::load::LockLoad;
@@ -23,9 +23,13 @@ pub(super) struct Loaded {
 impl Loaded {
     /// `retry_deadline` is that of the load's clients.
     pub(super) async fn create(stage: &Stage, retry_deadline: Duration) -> Result<Self> {
-        let cluster = Cluster::create(stage, "locks", json!({"replicas": 3})).await?;
+        Self::with(stage, json!({"replicas": 3}), retry_deadline).await
+    }
+
+    pub(super) async fn with(stage: &Stage, spec: Value, retry_deadline: Duration) -> Result<Self> {
+        let cluster = Cluster::create(stage, "locks", spec).await?;
         let held_locks = HeldLocks::acquire(&cluster, Duration::from_mins(15)).await?;
-        let load = LockLoad::start(cluster.application(), &cluster.url().await?, retry_deadline)?;
+        let load = LockLoad::start(cluster.application(), &cluster.endpoint().await?, retry_deadline)?;
         load.wait_served(SOON).await?;
         Ok(Self { cluster, load, held_locks })
     }

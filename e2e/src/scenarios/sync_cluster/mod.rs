@@ -12,6 +12,8 @@ mod scaling;
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use super::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
@@ -38,3 +40,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "full-disk" = full_disk::run, on_kind:
         "full volumes of one or all members: new locks are refused with the reason, renewals and releases succeed";
 };
+
+/// A spec in which every member leads some partitions.
+fn partitioned(replicas: u16) -> Value {
+    json!({"replicas": replicas, "partitions": 8})
+}

@@ -11,6 +11,7 @@ use quartet_crds::sync_cluster::MemberRole;
 use uuid::Uuid;
 
 use super::loaded::Loaded;
+use super::partitioned;
 use crate::faults::process;
 use crate::scenarios::monitoring;
 use crate::stage::Stage;
@@ -27,7 +28,7 @@ const PACE: Duration = Duration::from_millis(50);
 const OBSERVED: Duration = Duration::from_secs(20);
 
 pub(super) async fn killed_and_wiped(stage: Stage) -> Result<()> {
-    let mut loaded = Loaded::create(&stage, RECOVERY_DEADLINE).await?;
+    let mut loaded = Loaded::with(&stage, partitioned(MEMBERS), RECOVERY_DEADLINE).await?;
     monitoring::exported(&stage, "synccluster").await?;
     monitoring::exported_by_operator(&stage).await?;
 
@@ -127,8 +128,8 @@ async fn two_wiped(cluster: &Cluster) -> Result<()> {
     let parts = [&*one, &*other, "Bring", "bootstrapFrom"];
     cluster.condition_message("Ready", "False", "QuorumLost", &parts, RECOVERY_DEADLINE).await?;
     throughout("no member serves, and no new cluster is created", OBSERVED, async || {
-        for (ordinal, url) in cluster.member_urls().await? {
-            let client = quartet_client::SyncClient::new(&url)?.timeout(Duration::from_secs(2));
+        for (ordinal, member) in cluster.member_endpoints().await? {
+            let client = member.sync_client()?.timeout(Duration::from_secs(2));
             let name = name_in(0, cluster.partitions(), "after-loss");
             let granted = client.acquire(&exclusive(&name, "anyone", SOON)).await;
             ensure!(granted.is_err(), "member {ordinal} granted {granted:?}");

@@ -8,6 +8,7 @@ use quartet_crds::sync_cluster::MemberRole;
 use serde_json::json;
 
 use super::loaded::Loaded;
+use super::partitioned;
 use crate::load::RETRY_DEADLINE;
 use crate::stage::Stage;
 use crate::sync_cluster::Cluster;
@@ -17,7 +18,7 @@ const STEP: Duration = Duration::from_mins(3);
 const SOON: Duration = Duration::from_mins(1);
 
 pub(super) async fn members(stage: Stage) -> Result<()> {
-    let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    let loaded = Loaded::with(&stage, partitioned(3), RETRY_DEADLINE).await?;
     loaded.fill_cache().await?;
     for replicas in [5, 3, 1, 3] {
         let started = Instant::now();

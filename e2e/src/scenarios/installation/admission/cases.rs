@@ -15,8 +15,8 @@ fn common() -> Cases {
     Cases {
         refused: vec![
             (json!({"storage": {"size": "1Mi"}}), "storage.size must be at least 64Mi"),
-            (json!({"tls": {"required": true}}), "tls.required needs tls.enabled"),
-            (json!({"tls": {"secretName": "mine"}}), "tls.secretName needs tls.enabled"),
+            (json!({"tls": {"enabled": false, "required": true}}), "tls.required needs tls.enabled"),
+            (json!({"tls": {"enabled": false, "secretName": "mine"}}), "tls.secretName needs tls.enabled"),
             (peers(json!([{}])), "networkPolicy.clients.from: each peer needs an ipBlock"),
             (
                 peers(json!([{"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}])),
@@ -43,7 +43,7 @@ fn common() -> Cases {
             (s3("serverSideEncryption", "true"), "one of AES256, aws:kms"),
         ],
         accepted: vec![
-            json!({"tls": {"enabled": true, "required": true}}),
+            json!({"tls": {"required": true}}),
             json!({"networkPolicy": {"enabled": false}, "service": {"type": "loadbalancer"}}),
             json!({"securityContext": {"runAsUser": 1_000_680_000, "runAsGroup": 0}}),
             peers(json!([{"podSelector": {}}, block])),
@@ -99,6 +99,19 @@ fn bootstrap_from() -> Cases {
     }
 }
 
+/// The cases of the kinds whose clients have tokens.
+fn auth() -> Cases {
+    let tokens = json!([{"name": "app"}]);
+    Cases {
+        refused: vec![
+            (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
+            (json!({"auth": {"open": true, "tokens": tokens}}), "remove it or auth.tokens"),
+        ],
+        accepted: vec![json!({"auth": {"open": true}}), json!({"auth": {"open": false, "tokens": tokens}})],
+        ..Cases::default()
+    }
+}
+
 pub(super) fn standby() -> Value {
     json!({"paused": true, "restore": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}, "follow": true}})
 }
@@ -150,7 +163,6 @@ pub(super) fn sync_cluster() -> Cases {
     let mut refused = vec![
         (json!({"queue": {"maxBytes": "1Ki"}}), "queue.maxBytes must be at least 1Mi"),
         (json!({"lock": {"defaultTtl": "soon"}}), NO_DURATION),
-        (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
         (json!({"cache": {"maxBytes": "1Ki"}}), "cache.maxBytes must be at least 1Mi"),
     ];
     for partitions in [-8, 0, 65] {
@@ -174,7 +186,7 @@ pub(super) fn sync_cluster() -> Cases {
     }
     refused
         .push((json!({"storage": {"maxSize": "1Ti"}}), "storage.maxSize is not supported by a SyncCluster"));
-    common().with(no_sharded_backups()).with(replicas()).with(bootstrap_from()).with(Cases {
+    common().with(no_sharded_backups()).with(replicas()).with(bootstrap_from()).with(auth()).with(Cases {
         refused,
         accepted: vec![
             json!({"partitions": 1}),
@@ -184,7 +196,7 @@ pub(super) fn sync_cluster() -> Cases {
             json!({"cache": {"leaseDuration": "100ms", "maxBytes": "1Mi"}, "lock": {"defaultTtl": "24h"}}),
         ],
         refused_changes: vec![(json!({"partitions": 16}), "partitions is immutable")],
-        accepted_changes: vec![json!({"partitions": 8})],
+        accepted_changes: vec![json!({"partitions": 1})],
         ..Cases::default()
     })
 }
@@ -194,7 +206,7 @@ pub(super) fn storage_cluster() -> Cases {
     let key = |key| json!({"s3": {"keys": [key]}});
     let mysql = |mysql| json!({"metadata": {"mysql": mysql}});
     let galera = |name, database| mysql(json!({"galeraClusterRef": {"name": name}, "database": database}));
-    common().with(no_sharded_backups()).with(bootstrap_from()).with(Cases {
+    common().with(no_sharded_backups()).with(bootstrap_from()).with(auth()).with(Cases {
         refused: vec![
             (json!({"replicas": 0}), "replicas must be between 1 and 32"),
             (json!({"replicas": 33}), "replicas must be between 1 and 32"),
@@ -205,7 +217,6 @@ pub(super) fn storage_cluster() -> Cases {
             (json!({"s3": {"buckets": [{"name": "Backups"}]}}), "s3.buckets: name must be"),
             (json!({"s3": {"domains": ["https://s3.example.com"]}}), "s3.domains: each must be a host name"),
             (key(json!({"name": "my_app"})), "s3.keys: name must be"),
-            (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
             (key(json!({"name": "app", "buckets": []})), "buckets must not be empty"),
             (key(json!({"name": "app", "buckets": ["*"]})), "each of buckets must be"),
             (mysql(json!({})), "either galeraClusterRef or urlSecretRef"),
@@ -274,7 +285,7 @@ pub(super) fn galera_cluster() -> Cases {
             (json!({"proxy": {"balance": "random"}}), "one of roundrobin, leastconn"),
             (json!({"service": {"type": "Open"}}), "one of ClusterIP, NodePort, LoadBalancer"),
             (json!({"sst": "copy"}), "one of mariabackup, rsync"),
-            (json!({"sst": "rsync", "tls": {"enabled": true}}), "sst: rsync cannot be encrypted"),
+            (json!({"sst": "rsync"}), "sst: rsync cannot be encrypted"),
             (json!({"proxy": {"replicas": 0}}), "proxy.replicas must be between 1 and 8"),
             (json!({"proxy": {"stats": {"port": 0}}}), "proxy.stats.port must be between 1 and 65535"),
             (json!({"proxy": {"queueTimeout": "9s"}}), "proxy.queueTimeout must be between 10s and 10m"),
@@ -291,6 +302,7 @@ pub(super) fn galera_cluster() -> Cases {
         ],
         accepted: vec![
             json!({"version": "10.11", "storage": {"size": "512Mi"}}),
+            json!({"sst": "rsync", "tls": {"enabled": false}}),
             json!({"storage": {"size": "1Gi"}, "server": {"gcacheSize": "768Mi", "bufferPoolSize": "32Mi"}}),
             json!({"server": {"gcacheSize": "auto", "bufferPoolSize": "Auto"}}),
             json!({"proxy": {"replicas": 8, "queueTimeout": "10s", "stats": {"port": 80}}}),
@@ -318,7 +330,6 @@ pub(super) fn sharded_database() -> Cases {
             (json!({"router": {"replicas": 2}}), "router.replicas must be 1, or between 3 and 16"),
             (json!({"storage": {"size": "256Mi"}}), "storage.size must be at least 512Mi"),
             (json!({"replication": {"applyDelay": "2h"}}), "replication.applyDelay must be at most 1h"),
-            (json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}), "replication.mode sync needs"),
             (json!({"version": "15", "replication": {"keepChangeStreams": true}}), "replication.keepChangeStreams needs version 17"),
             (json!({"version": "17", "replicasPerShard": 0, "replication": {"keepChangeStreams": true}}), "replication.keepChangeStreams needs replicasPerShard"),
             (json!({"reads": {"maxLag": "soon"}}), NO_DURATION),

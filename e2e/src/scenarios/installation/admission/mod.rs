@@ -61,7 +61,7 @@ pub(super) async fn kubectl_applies(stage: Stage) -> Result<()> {
 }
 
 /// Checks that `live` has everything that is in the file. The API server adds defaults.
-fn contains_all(live: &Value, file: &Value, path: &str) -> Result<()> {
+pub(crate) fn contains_all(live: &Value, file: &Value, path: &str) -> Result<()> {
     match (live, file) {
         (Value::Object(live), Value::Object(file)) => file.iter().try_for_each(|(name, file)| {
             contains_all(live.get(name).unwrap_or(&Value::Null), file, &format!("{path}.{name}"))
