@@ -114,7 +114,14 @@ impl Run {
         Ok(())
     }
 
-    fn command(&self, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
+    fn command(&self, mut arguments: Vec<Bytes>) -> Result<Reply, Reply> {
+        // A script has one key, and for one key these commands are the same.
+        if let [name, _, _] = &mut arguments[..]
+            && name.eq_ignore_ascii_case(b"msetnx")
+        {
+            *name = "setnx".into();
+        }
+
         let command = Command::of(&arguments).map_err(|unknown| {
             match arguments.first().and_then(|name| Command::named(name)) {
                 Some(_) => Reply::error("Wrong number of args calling Redis command from script"),

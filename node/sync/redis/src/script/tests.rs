@@ -144,6 +144,12 @@ fn a_key_that_a_script_tests_and_sets_stays_durable_in_a_full_room_unless_it_is_
 }
 
 #[test]
+fn a_script_takes_a_lock_with_msetnx_of_its_key() {
+    let (reply, slot) = eval("return redis.call('MSETNX', 'k', 'a') + 2 * redis.call('msetnx', 'k', 'b')");
+    assert_eq!((reply, slot.value, slot.becomes_durable), (Reply::Integer(1), Some("a".into()), true));
+}
+
+#[test]
 fn no_string_becomes_a_hash() {
     let hash = eval("redis.call('hset', 'k', 'a', 'b')").1.value.unwrap();
     for source in [

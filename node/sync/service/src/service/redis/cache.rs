@@ -355,7 +355,10 @@ pub(super) fn failure(outcome: &Outcome) -> Reply {
 }
 
 pub(super) fn full() -> Reply {
-    Reply::Error("OOM no room for more durable keys or requests; the command had no effect".into())
+    let advice = "List keys that may be lost in cache.evictableKeys, or increase cache.maxBytes";
+    Reply::Error(format!(
+        "OOM no room for more durable keys or requests; the command had no effect. {advice}"
+    ))
 }
 
 pub(in crate::service) fn unavailable() -> Reply {
