@@ -25,7 +25,7 @@ spec:
     - jsonPath: .status.memberSummary
       name: MEMBERS
       type: string
-    - description: The member that the Service NAME-writer leads to.
+    - description: 'The writer: the member that port 3306 leads to.'
       jsonPath: .status.primary
       name: PRIMARY
       type: string
@@ -527,7 +527,7 @@ spec:
                 properties:
                   balance:
                     default: roundrobin
-                    description: Load balancing of connections. One of roundrobin, leastconn, in any case.
+                    description: How port 3300 balances connections over the members. One of roundrobin, leastconn, in any case.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -1466,7 +1466,7 @@ spec:
               service:
                 default:
                   type: ClusterIP
-                description: The Service in front of all members, `NAME`.
+                description: The Service `NAME`. Its port 3306 leads to the writer, and its port 3300 to all members.
                 properties:
                   metadata:
                     description: Extra labels and annotations.
@@ -1504,7 +1504,7 @@ spec:
                 type: string
               sst:
                 default: mariabackup
-                description: How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and is refused with `tls`. One of mariabackup, rsync, in any case.
+                description: 'How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and needs `tls.enabled: false`. One of mariabackup, rsync, in any case.'
                 maxLength: 32
                 type: string
                 x-kubernetes-validations:
@@ -1553,13 +1553,15 @@ spec:
                   rule: '!has(self.maxSize) || !self.maxSize.matches(''^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$'') || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
-                  enabled: false
+                  enabled: true
                   required: false
                 description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
-                    default: false
-                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    default: true
+                    description: |-
+                      If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                      If false, only the NetworkPolicy keeps other pods from acting as members.
                     type: boolean
                   required:
                     default: false
@@ -1689,7 +1691,7 @@ spec:
               writerService:
                 default:
                   type: ClusterIP
-                description: The Service that leads to one member, `NAME-writer`.
+                description: The Service `NAME-writer`, which leads only to the writer.
                 properties:
                   metadata:
                     description: Extra labels and annotations.
@@ -1731,7 +1733,7 @@ spec:
               rule: '!has(self.restore) || !has(self.restore.follow)'
             - message: import can be set only when the resource is created; create a new resource
               rule: '!has(self.__import__) || has(oldSelf.__import__)'
-            - message: 'sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed'
+            - message: 'sst: rsync cannot be encrypted; use mariabackup, or set tls.enabled: false'
               rule: '!self.tls.enabled || self.sst.lowerAscii() != ''rsync'''
             - message: 'storage.size must be at least 512Mi: MariaDB needs some of it for its own files'
               rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
@@ -2196,7 +2198,7 @@ spec:
                 nullable: true
                 type: string
               primary:
-                description: Member that the Service `NAME-writer` leads to.
+                description: 'The writer: the member that port 3306 leads to.'
                 nullable: true
                 type: string
               problem:

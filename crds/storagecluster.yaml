@@ -51,11 +51,14 @@ spec:
             description: Replicated file storage.
             properties:
               auth:
-                description: Without this field, HTTP clients need no token.
+                description: 'The tokens of HTTP clients. Default: one token, which is generated in the Secret `NAME-token-app`.'
                 nullable: true
                 properties:
+                  open:
+                    description: If true, clients need no token. Not with `tokens`.
+                    type: boolean
                   tokens:
-                    description: Removing an entry revokes the token and deletes its generated Secret.
+                    description: 'Default: one generated token, `app`. Removing an entry revokes the token and deletes its generated Secret.'
                     items:
                       properties:
                         name:
@@ -97,9 +100,10 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
-                required:
-                - tokens
                 type: object
+                x-kubernetes-validations:
+                - message: 'auth.open: true lets every client in; remove it or auth.tokens'
+                  rule: '!(has(self.open) && self.open && has(self.tokens))'
               backup:
                 description: Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
                 nullable: true
@@ -1592,13 +1596,15 @@ spec:
                   rule: '!has(self.maxSize) || !self.maxSize.matches(''^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$'') || quantity(self.maxSize.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki'')).compareTo(quantity(self.size.upperAscii().replace('' '', '''').replace(''B'', '''').replace(''I'', ''i'').replace(''K'', ''k'').replace(''ki'', ''Ki''))) >= 0'
               tls:
                 default:
-                  enabled: false
+                  enabled: true
                   required: false
                 description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
-                    default: false
-                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    default: true
+                    description: |-
+                      If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
+                      If false, only the NetworkPolicy keeps other pods from acting as members.
                     type: boolean
                   required:
                     default: false
@@ -1911,6 +1917,9 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              open:
+                description: True while the members need no token from clients. The resource then stays open until its spec has `auth`.
+                type: boolean
               operation:
                 description: The current operation.
                 nullable: true

@@ -271,7 +271,7 @@ words! {
             => "See [When a slot is not protected](sharded-database/change-data-capture.md#when-a-slot-is-not-protected).",
         VolumeFull: "Replication slots are not copied while the volume of their primary is full."
             => "See [A full shard](sharded-database/sizing.md#a-full-shard).",
-        SlotInvalidated: "A consumer has fallen too far behind, and its replication slot can no longer be read."
+        SlotInvalidated: "A replication slot can no longer be read, because its consumer has fallen too far behind, or because its stream would have a gap."
             => "Drop the slot, and let the consumer take a new snapshot.",
         NotInEffect: "`replication.keepChangeStreams` is not in effect yet."
             => "See [When a slot is not protected](sharded-database/change-data-capture.md#when-a-slot-is-not-protected).",

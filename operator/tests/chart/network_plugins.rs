@@ -37,7 +37,7 @@ fn the_console_reaches_services_by_their_selectors() {
     let services: [(Service, &[i32]); 4] = [
         (demo::<SyncClusters>().clients_service(), &[8100]),
         (demo::<StorageClusters>().members.clients_service(), &[8080, 9000]),
-        (build::services::clients(&demo::<GaleraClusters>()), &[3306]),
+        (build::services::clients(&demo::<GaleraClusters>(), &[]), &[3300, 3306]),
         (routers::clients_service(&database), &[5432]),
     ];
     let foreign =
