@@ -65,10 +65,11 @@ fn a_deadlock_on_the_locks_of_an_earlier_statement_ends_the_younger_transaction(
 #[test]
 fn migrations_beside_busy_clients_fail_nobody() {
     const CLIENTS: usize = 10;
-    const MIGRATIONS: [&str; 4] = [
+    const MIGRATIONS: [&str; 5] = [
         "ALTER TABLE data ADD more# int",
         "BEGIN; CREATE INDEX index# ON data (value); COMMIT",
         "DROP INDEX index#",
+        "BEGIN; LOCK data; ALTER TABLE data ALTER more# SET DEFAULT 1; COMMIT",
         "ALTER TABLE data ALTER more# TYPE bigint",
     ];
 

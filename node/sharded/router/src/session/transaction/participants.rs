@@ -166,6 +166,11 @@ impl Transaction {
         self.open.as_ref()?.participants.iter().find(|participant| participant.connection.shard == shard)
     }
 
+    /// It is known only once the transaction has a participant.
+    pub(crate) fn is_read_committed(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.isolation == Isolation::ReadCommitted)
+    }
+
     /// Records a statement that fixes the options of its transaction, such as the isolation level.
     pub(crate) fn note_query(&mut self) {
         self.open.iter_mut().for_each(|transaction| transaction.has_queried = true);

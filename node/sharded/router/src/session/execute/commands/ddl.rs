@@ -130,8 +130,9 @@ impl Executor<'_> {
             is_checked,
             time,
         };
-        // LOCK must take no snapshot, which the queries before another attempt would.
-        let tag = if connections.len() > 1 && command != Command::Lock && statement.may_lock_tables() {
+        // The queries before another attempt would fix the transaction's snapshot, which LOCK must not do.
+        let may_retry = command != Command::Lock || requester.transaction.is_read_committed();
+        let tag = if connections.len() > 1 && may_retry && statement.may_lock_tables() {
             Box::pin(run_with_retries(requester, &rollout)).await?
         } else {
             rollout.run(requester).await?
