@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use mysql_async::prelude::Queryable;
 use quartet_client::queue::Publish;
 use quartet_crds::galera_cluster::GaleraCluster;
@@ -129,6 +129,12 @@ impl Client for GaleraRows {
         let mut connection = until("a connection", DEADLINE, async || Ok(self.0.connect().await?)).await?;
         let rows: Vec<i64> = connection.query("SELECT number FROM numbers").await?;
         has_all("the table", writes, &rows.into_iter().collect())
+    }
+
+    /// The only member that has clients.
+    async fn member(cluster: &galera_cluster::Cluster) -> Result<Target> {
+        let writer = cluster.status().await?.primary.context("the status has no writer")?;
+        cluster.stage.target(&writer).await
     }
 }
 

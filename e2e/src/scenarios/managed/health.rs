@@ -107,10 +107,11 @@ async fn leaked_connections(cluster: &galera_cluster::Cluster) -> Result<()> {
     const LEAKED_MAX: usize = 5000;
     let account = cluster.account().await?;
 
-    let mut leaked = Vec::new();
-    loop {
+    // At the first refusals, the client that writes may hold the last connection.
+    let (mut leaked, mut refusals) = (Vec::new(), 0);
+    while refusals < 200 {
         match account.connect().await {
-            Err(mysql_async::Error::Server(error)) if error.code == TOO_MANY_CONNECTIONS => break,
+            Err(mysql_async::Error::Server(error)) if error.code == TOO_MANY_CONNECTIONS => refusals += 1,
             connected => leaked.push(connected?),
         }
         ensure!(leaked.len() < LEAKED_MAX, "the server has no limit on connections");

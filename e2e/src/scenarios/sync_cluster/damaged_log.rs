@@ -39,7 +39,7 @@ echo 'no segment with enough records' >&2
 exit 1";
 
 pub(super) async fn one_of_three(stage: Stage) -> Result<()> {
-    let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    let loaded = Loaded::with(&stage, partitioned(3), RETRY_DEADLINE).await?;
     let cluster = &loaded.cluster;
     let (victim, _) = cluster.leader().await?;
     let (before, started) = (cluster.report(victim).await?, Instant::now());
