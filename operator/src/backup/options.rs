@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use jiff::SignedDuration;
 use quartet_client::additions::{self, Additions};
 use quartet_client::backup::options::{ExtendedTarget, RequestStyle, TargetOptions};
 use quartet_crds::{
@@ -12,7 +13,7 @@ use quartet_crds::{
     conditions::Reason,
 };
 
-use super::{Seen, View};
+use super::{Seen, View, schedule};
 use crate::{
     kube::Context,
     members::{
@@ -27,6 +28,7 @@ use crate::{
 const LEVEL: u32 = 3;
 /// The first level that knows differential backups.
 const DIFFERENTIAL_LEVEL: u32 = 4;
+const LONGEST_MONTH: SignedDuration = SignedDuration::from_hours(31 * 24);
 
 impl Seen {
     /// Follows [`Self::ask`]. `all`: every StatefulSet of the resource.
@@ -57,10 +59,18 @@ pub(super) fn of(spec: &Backup, view: &View<'_>, seen: &Seen) -> TargetOptions {
 pub(super) fn additions(view: &View<'_>, seen: &Seen) -> Additions {
     let was_on = view.live::<Additions>(additions::FILE).is_some_and(|last| last.full_every().is_some());
     let mut added = Additions::default();
+    added.set_history_schedule(view.spec.backup.as_ref().map(history_schedule));
     if seen.differential_support.allows(was_on) {
         added.set_full_every(view.spec.backup.as_ref().and_then(full_every));
     }
     added
+}
+
+/// People who take only manual backups give a schedule that hardly ever occurs. Its history would keep years of a
+/// database's archive, so they get that of a monthly one.
+fn history_schedule(spec: &Backup) -> String {
+    let is_rare = schedule::interval(&spec.schedule).is_some_and(|interval| interval > LONGEST_MONTH);
+    if is_rare { "@monthly".to_owned() } else { spec.schedule.clone() }
 }
 
 pub(super) fn style(spec: &BackupBucket) -> RequestStyle {

@@ -17,6 +17,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::ResourceExt;
+use quartet_client::backup::schedule;
 use quartet_crds::{
     common::{CommonSpec, UpdateWindow},
     conditions::Reason,
@@ -25,7 +26,7 @@ use serde_json::json;
 
 use super::{Fault, Settings};
 use crate::{
-    backup::{Decision, View, running::BackupWait, schedule},
+    backup::{Decision, View, running::BackupWait},
     children::{Parent, hash},
     console::access::Key,
     failure::Failure,

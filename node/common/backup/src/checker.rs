@@ -139,14 +139,14 @@ impl Checker {
         checked?;
         let Some(retention) = self.backups.retention().filter(|_| is_responsible) else { return Ok(()) };
         if let Ok(_turn) = self.turn.try_lock() {
-            let error = self.prune(&mut entries, retention, progress).await.err().map(|it| it.to_string());
+            let error = self.prune(&mut entries, &retention, progress).await.err().map(|it| it.to_string());
             if error.is_some() {
                 tracing::warn!(error, "cannot remove old backups");
             }
             self.board.send_modify(|board| board.checks.retention_error = error);
             self.publish(&entries, listed_at);
         }
-        self.start_verification(&entries, retention, progress);
+        self.start_verification(&entries, &retention, progress);
         Ok(())
     }
 
@@ -180,7 +180,7 @@ impl Checker {
     async fn prune(
         &self,
         entries: &mut Vec<Entry>,
-        retention: Retention,
+        retention: &Retention,
         progress: &mut Progress,
     ) -> Result<(), Error> {
         let expired = retention.expired(entries);
@@ -202,7 +202,7 @@ impl Checker {
         Ok(())
     }
 
-    fn start_verification(&self, entries: &[Entry], retention: Retention, progress: &mut Progress) {
+    fn start_verification(&self, entries: &[Entry], retention: &Retention, progress: &mut Progress) {
         let paced = |backup: &Reader| backup.through(self.paced.clone());
         let waiting: Vec<_> = retention.unverified(entries).into_iter().map(paced).collect();
         if waiting.is_empty() {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quartet_client::backup::schedule;
 
 use crate::inventory::{Entry, State};
 use crate::parts::STARTED;
@@ -12,28 +13,39 @@ use crate::{Error, Folder, Reader};
 /// Damage to one base spoils many differential backups, so they do not replace the last full ones.
 const FULL_BACKUPS_MIN: usize = 2;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Retention {
     keep: usize,
     /// Every time from this one on stays restorable.
     since: Option<Timestamp>,
     /// Whether the settings ask for differential backups.
     is_differential: bool,
+    /// Its [history](Self::history) stays, however many other backups are taken.
+    schedule: Option<String>,
 }
 
 impl Retention {
     pub(crate) fn new(keep: u16, keep_for: Option<Duration>, now: Timestamp) -> Self {
         let since = keep_for.map(|period| now.checked_sub(period).unwrap_or(Timestamp::MIN));
-        Self { keep: keep.max(1).into(), since, is_differential: false }
+        Self { keep: keep.max(1).into(), since, is_differential: false, schedule: None }
     }
 
     pub(crate) fn differential(self, is_differential: bool) -> Self {
         Self { is_differential, ..self }
     }
 
-    /// The names to remove, newest first: the [surplus](Self::surplus), without the full backups that are still needed.
-    pub(crate) fn expired(self, entries: &[Entry]) -> Vec<String> {
+    pub(crate) fn scheduled(self, schedule: Option<&str>) -> Self {
+        Self { schedule: schedule.map(str::to_owned), ..self }
+    }
+
+    /// The names to remove, newest first: the [surplus](Self::surplus), without the [history](Self::history) and the
+    /// full backups that are still needed.
+    pub(crate) fn expired(&self, entries: &[Entry]) -> Vec<String> {
         let mut expired = self.surplus(entries);
+        for backup in self.history(entries) {
+            expired.remove(backup.manifest().summary.name.as_str());
+        }
+
         let kept = entries.iter().filter(|entry| !expired.contains(entry.name.as_str()));
         let bases: BTreeSet<_> = kept.filter_map(Entry::base).collect();
         expired.retain(|name| !bases.contains(name));
@@ -48,7 +60,7 @@ impl Retention {
 
     /// All after the verified backups that suffice, incomplete ones that were
     /// overtaken, and of those that are marked as damaged all but the newest few.
-    fn surplus(self, entries: &[Entry]) -> BTreeSet<&str> {
+    fn surplus<'a>(&self, entries: &'a [Entry]) -> BTreeSet<&'a str> {
         let unread = unread(entries);
         let (mut verified, mut marked, mut is_overtaken) = (0, 0, false);
         // A restore to the start of the period needs a backup that was complete before it.
@@ -74,8 +86,29 @@ impl Retention {
         entries.iter().filter(is_expired).map(|entry| entry.name.as_str()).collect()
     }
 
+    /// The first backup after each of the schedule's last `keep` times that have a verified one, newest first. Until such
+    /// a backup is verified, its successor stays too, because it may have to take its place.
+    fn history<'a>(&self, entries: &'a [Entry]) -> Vec<&'a Reader> {
+        let Some(schedule) = &self.schedule else { return Vec::new() };
+        let next_time = |backup: &Reader| schedule::after(schedule, backup.manifest().summary.started_at);
+        let good: Vec<_> = entries.iter().filter_map(Entry::good).collect();
+        let unread = unread(entries);
+
+        let mut history = Vec::new();
+        let mut verified = 0;
+        for period in good.chunk_by(|newer, older| next_time(newer) == next_time(older)) {
+            let first_verified = period.iter().rposition(|backup| next_to_read(backup, &unread).is_none());
+            history.extend(&period[first_verified.unwrap_or(0)..]);
+            verified += usize::from(first_verified.is_some());
+            if verified == self.keep {
+                break;
+            }
+        }
+        history
+    }
+
     /// Removes the [expired](Self::expired) backups from the bucket and from `entries`, oldest first.
-    pub(crate) async fn prune(self, cluster: &Folder, entries: &mut Vec<Entry>) -> Result<(), Error> {
+    pub(crate) async fn prune(&self, cluster: &Folder, entries: &mut Vec<Entry>) -> Result<(), Error> {
         // A base goes after the backups that need it, because any removal can fail.
         let bases: BTreeSet<_> = entries.iter().filter_map(Entry::base).collect();
         let mut expired = self.expired(entries);
@@ -92,14 +125,14 @@ impl Retention {
 
     /// The next backups to read back. The newest come first, and only a few, so that retention goes on if backups come
     /// faster than they are read.
-    pub(crate) fn unverified(self, entries: &[Entry]) -> Vec<&Reader> {
+    pub(crate) fn unverified<'a>(&self, entries: &'a [Entry]) -> Vec<&'a Reader> {
         let good = entries.iter().filter_map(Entry::good).enumerate();
         let kept = good.filter(|(newer, backup)| *newer < self.keep || self.is_recent(backup));
         let full = last_full_backups(entries).take(if self.is_differential { FULL_BACKUPS_MIN } else { 0 });
 
         let unread = unread(entries);
         let mut named = BTreeSet::new();
-        let wanted = kept.map(|(_, backup)| backup).chain(full);
+        let wanted = kept.map(|(_, backup)| backup).chain(full).chain(self.history(entries));
         wanted
             .filter_map(|backup| next_to_read(backup, &unread))
             .filter(|backup| named.insert(backup.manifest().summary.name.clone()))
@@ -107,7 +140,7 @@ impl Retention {
             .collect()
     }
 
-    fn is_recent(self, backup: &Reader) -> bool {
+    fn is_recent(&self, backup: &Reader) -> bool {
         self.since.is_some_and(|since| backup.manifest().summary.completed_at > since)
     }
 }

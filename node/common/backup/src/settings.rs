@@ -176,10 +176,12 @@ impl Backups {
     }
 
     pub(crate) fn retention(&self) -> Option<Retention> {
-        let ExtendedTarget { target, options } = self.files.borrow().backup.clone()?;
+        let files = self.files.borrow();
+        let ExtendedTarget { target, options } = files.backup.as_ref()?;
         let keep_for = options.keep_for_seconds.map(Duration::from_secs);
         let retention = Retention::new(target.keep, keep_for, jiff::Timestamp::now());
-        Some(retention.differential(self.full_every().is_some()))
+        let retention = retention.differential(files.additions.full_every().is_some());
+        Some(retention.scheduled(files.additions.history_schedule()))
     }
 
     fn connect(&self, s3: &Bucket, style: RequestStyle, followed: Option<Followed>) -> Result<Folder, Error> {

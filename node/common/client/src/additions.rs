@@ -40,6 +40,8 @@ pub struct Additions {
     replace_after_seconds: Option<u64>,
     /// A ShardedDatabase's `backup.fullEvery`.
     full_every_seconds: Option<u64>,
+    /// Retention keeps the first backup after each of the last times of this [schedule](crate::backup::schedule).
+    history_schedule: Option<String>,
     /// A ShardedDatabase's `replication.keepChangeStreams`.
     keep_change_streams: bool,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
@@ -105,6 +107,14 @@ impl Additions {
 
     pub fn set_full_every(&mut self, period: Option<Duration>) {
         self.full_every_seconds = period.map(|period| period.as_secs());
+    }
+
+    pub fn history_schedule(&self) -> Option<&str> {
+        self.history_schedule.as_deref()
+    }
+
+    pub fn set_history_schedule(&mut self, schedule: Option<String>) {
+        self.history_schedule = schedule;
     }
 
     pub fn keeps_change_streams(&self) -> bool {

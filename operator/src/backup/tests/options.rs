@@ -54,8 +54,8 @@ fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
             assert_eq!((json!(extended.options), extended.target.keep), (expected, 3), "{context}");
 
             // Differential backups wait for the members as compression does.
-            let added = world.view().live::<Value>(additions::FILE);
-            assert_eq!(added, compresses.then(|| json!({"fullEverySeconds": 604_800})), "{context}");
+            let added = world.view().live::<Value>(additions::FILE).unwrap();
+            assert_eq!(added["fullEverySeconds"], json!(compresses.then_some(604_800)), "{context}");
 
             let (is_plain, keep) = (!is_virtual && !encrypts, if keeps { u16::MAX } else { 3 });
             let released = world.view().live::<Target>(BACKUP_FILE);
@@ -70,6 +70,17 @@ fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
             let is_reported = decision.backed_up.unwrap().reason == Reason::ImageTooOld;
             assert_eq!((decision.start.is_none(), is_reported), (waits, waits), "{context}");
         }
+    }
+}
+
+#[test]
+fn members_keep_the_history_of_the_schedule_but_of_no_rarer_one_than_monthly() {
+    for (schedule, kept) in
+        [("0 3,4 * * *", "0 3,4 * * *"), ("0 3 5 * *", "0 3 5 * *"), ("0 0 1 1 *", "@monthly")]
+    {
+        let mut world = World::new("backup", json!({"schedule": schedule}));
+        world.reconcile(Plan::settled());
+        assert_eq!(world.view().live::<Value>(additions::FILE).unwrap(), json!({"historySchedule": kept}));
     }
 }
 

@@ -68,13 +68,13 @@ async fn differential_backups_begin_when_all_members_know_them() {
     namespace.settle().await;
     namespace.change(&json!({"spec": {"backup": {"fullEvery": "1h"}}}));
     namespace.settle().await;
-    assert_eq!(namespace.file(additions::FILE), None, "no member has answered");
+    let is_on = || namespace.file(additions::FILE).unwrap().contains(r#""fullEverySeconds":3600"#);
+    assert!(!is_on(), "no member has answered");
 
     namespace.connect();
-    let on = Some(r#"{"fullEverySeconds":3600}"#);
-    for (level, file) in [(3, None), (4, on)] {
+    for (level, expected) in [(3, false), (4, true)] {
         namespace.about.lock().unwrap().about.level = level;
         namespace.settle().await;
-        assert_eq!(namespace.file(additions::FILE).as_deref(), file, "level {level}");
+        assert_eq!(is_on(), expected, "level {level}");
     }
 }

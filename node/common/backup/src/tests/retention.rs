@@ -1,10 +1,10 @@
-//! `keepFor` and `fullEvery`, with generated histories.
+//! `keepFor`, `fullEvery` and manual backups, with generated histories.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quartet_client::backup::LATEST;
+use quartet_client::backup::{LATEST, schedule};
 use serde_json::{Value, json};
 
 use super::{begin, found, name};
@@ -109,6 +109,50 @@ async fn all_backups_of_the_period_are_verified_and_found_also_if_they_are_many(
     retention.prune(&cluster, &mut entries(&cluster).await).await.unwrap();
     assert_eq!(catalog::list(&cluster).await.unwrap().len(), 301);
     assert_eq!(found(&prefix, LATEST, Some(time(20 * HOUR))).await, name("a", 19 * HOUR));
+}
+
+/// Manual backups come in bursts, also shortly before a scheduled one, and faster than they are verified.
+#[tokio::test]
+async fn manual_backups_never_remove_the_last_scheduled_ones() {
+    for seed in 0..20 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        let (cluster, keep) = (prefix.child("a"), random.u16(1..5));
+        let times = random.choice(["0 3 * * *", "0 3,4 * * *", "30 22 * * 1-5", "@weekly"]).unwrap();
+        let next_time = |second: i64| schedule::after(times, time(second)).unwrap().as_second();
+        let retention = Retention::new(keep, None, time(0)).scheduled(Some(times));
+
+        let (mut due, mut scheduled) = (next_time(0), Vec::new());
+        for _ in 0..8 {
+            let (first, end) = (due + random.i64(0..60), next_time(due));
+            let mut starts = vec![first];
+            starts.extend((0..random.usize(..9)).map(|_| random.i64(first + 1..end)));
+            starts.sort_unstable();
+            starts.dedup();
+            scheduled.push(name("a", first));
+            due = end;
+
+            for started in starts {
+                take(&prefix, started, started).await;
+                let listed = entries(&cluster).await;
+                for backup in retention.unverified(&listed).into_iter().filter(|_| random.bool()) {
+                    backup.mark_verified().await.unwrap();
+                }
+                retention.prune(&cluster, &mut entries(&cluster).await).await.unwrap();
+
+                let names = catalog::names(&cluster).await.unwrap();
+                let mut wanted = scheduled.iter().rev().take(keep.into());
+                assert!(wanted.all(|backup| names.contains(backup)), "seed {seed}: {names:?}");
+            }
+        }
+
+        while let Some(backup) = retention.unverified(&entries(&cluster).await).first() {
+            backup.mark_verified().await.unwrap();
+        }
+        retention.prune(&cluster, &mut entries(&cluster).await).await.unwrap();
+        let left = entries(&cluster).await;
+        let verified = left.iter().filter_map(|entry| entry.good()?.verified()).count();
+        assert!(verified == left.len() && verified <= usize::from(2 * keep), "seed {seed}: {verified}");
+    }
 }
 
 #[tokio::test]
