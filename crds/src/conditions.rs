@@ -194,7 +194,7 @@ words! {
         BackupCurrent: "The last scheduled backup is in the bucket.",
         BackupPending: "There is no backup yet. The first one starts when the cluster serves."
             => "If this lasts, check that the resource is Ready, and that its image supports `backup`.",
-        BackupFailed: "The last backup failed, the bucket cannot be read, or WAL is not archived. The operator tries again."
+        BackupFailed: "The last backup failed, the bucket cannot be read, WAL is not archived, or the archive has lost an object. The operator tries again."
             => "See [When a backup fails](backups.md#when-a-backup-fails).",
         BackupDamaged: "The newest backup is damaged, and is not offered. Older ones are kept."
             => "See [Verification](backups.md#verification).",

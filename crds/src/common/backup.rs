@@ -28,7 +28,8 @@ pub struct Backup {
     #[serde(default = "default_schedule")]
     #[schemars(length(min = 1, max = 256))]
     pub schedule: String,
-    /// Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
+    /// Keeps this many scheduled backups, and also this many of the newest backups, whether scheduled or manual.
+    /// 1 to 200. Only verified backups count.
     #[serde(default = "default_keep")]
     #[schemars(range(min = 1, max = 200))]
     pub keep: i32,
@@ -235,7 +236,8 @@ pub struct RestoreStatus {
     /// The backup that was chosen. It does not change afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
-    /// GaleraCluster and ShardedDatabase: the restore point that was chosen.
+    /// GaleraCluster and ShardedDatabase: the time whose data is restored. With one shard, this is `spec.restore.time`.
+    /// Otherwise it is the restore point that was chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
     /// When the operator chose the backup.

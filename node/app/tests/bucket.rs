@@ -5,6 +5,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use quartet_backup::{Bucket, Chosen, Folder, Restore, Target};
 use quartet_client::admin::MemberClient;
+use quartet_client::backup::holes::Hole;
 use quartet_client::backup::{self, BACKUP_FILE, CheckedReport, RESTORE_FILE, Start};
 use quartet_client::journal::{LongTask, TaskProgress};
 use quartet_test_support::{Cluster, until};
@@ -92,6 +93,15 @@ pub(crate) async fn checked(member: &MemberClient) -> CheckedReport {
     let is_done =
         |it: &CheckedReport| !it.checks.is_busy && (it.report.catalog.is_some() || it.report.error.is_some());
     until("the backups are checked", async || member.checked_backups(None).await.ok().filter(is_done)).await
+}
+
+/// The first hole in the archive after this backup.
+pub(crate) async fn hole_after(member: &MemberClient, backup: &str) -> Option<Hole> {
+    until("the member answers", async || member.backups().await.ok()).await.holes.after.remove(backup)
+}
+
+pub(crate) fn names_object(hole: &Hole, object: &Folder) -> bool {
+    object.to_string().starts_with(hole.object.trim_end_matches('*'))
 }
 
 /// Lets the member find the backup, and tells all members in `folder` to restore it.

@@ -130,6 +130,22 @@ impl FaultyBucket {
         self.rules().requests.iter().filter(|it| texts.iter().all(|text| it.contains(text))).count()
     }
 
+    /// Waits for so many whole rounds of the search for holes, each of which begins with a listing of the backups.
+    /// Returns the average number of `GET` requests in one, rounded up.
+    pub(crate) async fn reads_per_search(&self, rounds: usize) -> usize {
+        let earlier = self.count(&[]);
+        let begins_round = |line: &str| {
+            line.contains("delimiter") && !line.contains("pgbackrest") && !line.contains("binlog")
+        };
+        until("the archive is searched", async || {
+            let rules = self.rules();
+            let reads = rules.requests[earlier..].iter().filter(|line| line.starts_with("GET"));
+            let starts: Vec<_> = reads.enumerate().filter(|(_, line)| begins_round(line)).collect();
+            Some((starts.get(rounds)?.0 - starts[0].0).div_ceil(rounds))
+        })
+        .await
+    }
+
     /// In both directions, since the start or the last [`Self::release`].
     pub(crate) fn passed_bytes(&self) -> u64 {
         u64::MAX - *self.left.borrow()

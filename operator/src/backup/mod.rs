@@ -3,6 +3,7 @@
 //! The operator never uses the bucket. Members get it in the Secret `NAME-admin`, and report what it contains.
 
 mod egress;
+mod holes;
 mod options;
 mod restore;
 pub(crate) mod restored;

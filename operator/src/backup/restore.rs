@@ -93,12 +93,13 @@ pub(super) fn next<Call>(
     let error = reports().find_map(RestoreReport::failure).map(str::to_owned);
     let message = if let Some(chosen) = chosen(status) {
         let backup = file.chosen.insert(chosen).backup.clone();
+        let moment = moment(spec, status);
         if plan.reason == Reason::Settled {
             status.completed_at = Some(time(now));
-            decision.events.push((false, "Restored", format!("The backup {backup} is restored.")));
+            decision.events.push((false, "Restored", format!("The backup {backup} is restored{moment}.")));
             return Some(file);
         }
-        format!("Restoring {backup}. {}", plan.message)
+        format!("Restoring {backup}{moment}. {}", plan.message)
     } else {
         if let Some(found) = found {
             (status.backup, status.point, status.chosen_at) =
@@ -118,6 +119,20 @@ pub(super) fn next<Call>(
     decision.restoring =
         Some(error.map_or((Reason::Restoring, message), |error| (Reason::RestoreFailed, error)));
     Some(file)
+}
+
+/// Follows the name of the backup in a message. Empty for a kind without an archive.
+fn moment(spec: &common::Restore, status: &RestoreStatus) -> String {
+    let Some(point) = status.point.as_ref().and_then(|point| point.parse::<Timestamp>().ok()) else {
+        return String::new();
+    };
+    match &spec.time {
+        Some(wanted) if wanted.0 > point => {
+            let seconds = wanted.0.duration_since(point).as_secs_f64();
+            format!(" to {point}, the last restore point, {seconds:.1} s before the chosen time")
+        }
+        _ => format!(" to {point}"),
+    }
 }
 
 pub(super) fn chosen(status: &RestoreStatus) -> Option<Chosen> {

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
-use quartet_client::backup::{self, Checks, Start, Summary, Target, options::ExtendedTarget};
+use quartet_client::backup::{
+    self, Checks, Start, Summary, Target, options::ExtendedTarget, schedule::after,
+};
 use quartet_crds::{
     common::{Backup, BackupAttempt, BackupStatus, StoredBackup},
     conditions::{MESSAGE_LENGTH, Observation, Reason, Type},
     duration::Duration,
 };
 
-use super::{Decision, Seen, View, options, time};
+use super::{Decision, Seen, View, holes, options, time};
 use crate::{
     members::{pods::is_ready, support::Support},
     names,
@@ -72,12 +73,21 @@ pub(super) fn next(
     if let Some(catalog) = catalog {
         status.backups = catalog.backups.iter().map(|backup| stored(backup, &seen.checks)).collect();
     }
+
+    let searches: Vec<_> = current().map(|(_, it)| &it.holes).collect();
+    let hole = holes::current(&searches, status);
+    let is_unsearched = catalog.is_none() || searches.iter().any(|search| search.is_pending);
+    let earlier_failure =
+        view.problem.clone().filter(|(reason, _)| *reason == Reason::BackupFailed && is_unsearched);
     let until = current().filter_map(|(_, it)| it.archive.until).max();
-    status.restorable_until = until.map(time).or(status.restorable_until.take());
+    holes::set_restorable_until(status, until, hole, earlier_failure.is_some());
+    decision.events.extend(holes::events(&searches, status));
+
     if seen.reports.is_some() {
         decision.events.extend(follow(view, seen, status, now));
     }
-    let needed_after = current().filter_map(|(_, it)| it.archive.needs_backup_after).max();
+    let after_gap = current().filter_map(|(_, it)| it.archive.needs_backup_after).max();
+    let needed_after = if hole.is_some() { Some(now) } else { after_gap };
     let can_start = view.restore().is_none()
         && !view.spec.paused
         && !view.spec.hibernated
@@ -93,11 +103,29 @@ pub(super) fn next(
         status.last_backup_attempt =
             Some(BackupAttempt { name, member, request, revision, ended_at: None, ..last });
     }
+
     let archive = current().find_map(|(_, it)| it.archive.problem.clone());
-    let failure = status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(error).or(archive);
-    let problem = failure.map(|why| (Reason::BackupFailed, why)).or_else(|| problem(view, status, checks));
+    let mut failure =
+        status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(error).or(archive);
+    if let Some(hole) = hole {
+        failure = Some(holes::message(hole, failure.as_deref()));
+    }
+    let failure = failure.map(|why| (Reason::BackupFailed, why)).or(earlier_failure);
+    let problem = failure.or_else(|| problem(view, status, checks));
     let problem =
         problem.filter(|(reason, _)| *reason != Reason::ImageTooOld || seen.support != Support::All);
+    report(spec, problem, checks, now, decision);
+}
+
+/// Sets the condition BackedUp, and repeats its warnings as events.
+fn report(
+    spec: &Backup,
+    problem: Option<(Reason, String)>,
+    checks: Option<&Checks>,
+    now: Timestamp,
+    decision: &mut Decision,
+) {
+    let status = &decision.status;
     let mut condition = condition(&spec.schedule, status, problem, now);
     if let Some(older) = checks.and_then(damage).filter(|_| condition.reason == Reason::BackupCurrent) {
         condition = Observation::new(
@@ -142,7 +170,7 @@ fn warn_of_short_retention(spec: &Backup, condition: Observation) -> Observation
 }
 
 /// The shortest time between two of the schedule's first backups. The start is fixed, so that the result never changes.
-fn interval(schedule: &str) -> Option<SignedDuration> {
+pub(super) fn interval(schedule: &str) -> Option<SignedDuration> {
     let times = std::iter::successors(Some(Timestamp::UNIX_EPOCH), |last| after(schedule, *last));
     let times: Vec<Timestamp> = times.skip(1).take(8).collect();
     times.windows(2).map(|pair| pair[1].duration_since(pair[0])).min()
@@ -294,23 +322,4 @@ fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
         base: checks.base_of(&backup.name).map(str::to_owned),
         verified: checks.verified.get(&backup.name).copied().map(time),
     }
-}
-
-/// The next time of the schedule. None if it is invalid, or has no such time.
-pub(crate) fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
-    let schedule = schedule.trim().to_ascii_uppercase();
-    let fields = match schedule.as_str() {
-        "@HOURLY" => "0 * * * *",
-        "@DAILY" | "@MIDNIGHT" => "0 0 * * *",
-        "@WEEKLY" => "0 0 * * 0",
-        "@MONTHLY" => "0 0 1 * *",
-        fields => fields,
-    };
-    // Not by its name: the image has no database of time zones.
-    let mut options = ParseOptions::default();
-    options.fallback_timezone_option = FallbackTimezoneOption::UTC;
-    let crontab = cronexpr::parse_crontab_with(fields, options)
-        .ok()
-        .filter(|_| fields.split_whitespace().count() == 5)?;
-    Some(crontab.find_next(since).ok()?.timestamp())
 }

@@ -1,5 +1,6 @@
 //! A resource, its members and its bucket, with random faults while time passes.
 
+mod holes;
 mod options;
 
 use std::collections::BTreeMap;
@@ -313,4 +314,31 @@ fn no_cluster_is_created_before_a_backup_is_chosen() {
     world.keys.clear();
     world.reconcile(Plan::settled());
     assert!(world.faults().is_empty() && world.view().live::<Restore>(RESTORE_FILE).is_none());
+}
+
+#[test]
+fn a_restore_says_how_long_before_the_chosen_time_it_ends() {
+    let time = "2027-01-31T14:05:00.25Z";
+    for (point, moment) in [
+        (time, time),
+        (
+            "2027-01-31T14:04:37.75Z",
+            "2027-01-31T14:04:37.75Z, the last restore point, 22.5 s before the chosen time",
+        ),
+    ] {
+        let mut world = World::new("restore", json!({"time": time}));
+        for _ in 0..2 {
+            world.reconcile(Plan::settled());
+        }
+        let file: Restore = world.view().live(RESTORE_FILE).unwrap();
+        assert_eq!(file.time, time.parse().ok());
+        let found = Some(Chosen { backup: "first".into(), point: Some(point.into()), at: world.now });
+        world.report.restore = Some(RestoreReport { revision: file.revision, found, error: None });
+        world.reconcile(Plan::settled());
+
+        let (_, message) = world.reconcile(Plan::wait(Reason::Founding, "Founding.")).1.restoring.unwrap();
+        assert_eq!(message, format!("Restoring first to {moment}. Founding."));
+        let events = world.reconcile(Plan::settled()).1.events;
+        assert_eq!(events, [(false, "Restored", format!("The backup first is restored to {moment}."))]);
+    }
 }

@@ -80,7 +80,9 @@ spec:
                       rule: '!self.matches(''M($|[^sS])'')'
                   keep:
                     default: 7
-                    description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
+                    description: |-
+                      Keeps this many scheduled backups, and also this many of the newest backups, whether scheduled or manual.
+                      1 to 200. Only verified backups count.
                     format: int32
                     maximum: 200.0
                     minimum: 1.0
@@ -2494,7 +2496,9 @@ spec:
                     nullable: true
                     type: string
                   point:
-                    description: 'GaleraCluster and ShardedDatabase: the restore point that was chosen.'
+                    description: |-
+                      GaleraCluster and ShardedDatabase: the time whose data is restored. With one shard, this is `spec.restore.time`.
+                      Otherwise it is the restore point that was chosen.
                     nullable: true
                     type: string
                   promotedAt:

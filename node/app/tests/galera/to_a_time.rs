@@ -1,5 +1,7 @@
 //! Restores to times before and after faults. The oracle is what the cluster itself contained at those times.
 
+mod holes;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -7,6 +7,7 @@ use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
+use quartet_client::backup::holes::Holes;
 use quartet_client::backup::{CheckedReport, Checks, Ended, PATH, Report, RestoreReport, Start, parse_name};
 use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::checker::{Board, Checker, LIST_INTERVAL, RETRY_INTERVAL};
 use crate::connection::is_same_place;
+use crate::holes::HoleFinder;
 use crate::{Backups, Chosen, Error, Folder, Restore, Source, Target, Writer, catalog};
 
 /// Longer than the repetitions of one request.
@@ -39,6 +41,7 @@ struct Known {
     running: Option<String>,
     ended: Option<Ended>,
     checking: Option<Checking>,
+    searching: Option<Searching>,
     choice: Choice,
 }
 
@@ -46,6 +49,13 @@ struct Known {
 struct Checking {
     target: Target,
     board: watch::Sender<Board>,
+    task: JoinSet<()>,
+}
+
+/// Dropping it stops the search for holes.
+struct Searching {
+    target: Target,
+    holes: watch::Receiver<Holes>,
     task: JoinSet<()>,
 }
 
@@ -96,6 +106,7 @@ async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<Ch
             report.error = board.error.clone().or_else(|| agent.backups.retry());
         }),
     }
+    report.holes = agent.holes(&mut known);
     if let Some(restore) = agent.backups.restore() {
         let mut answer = RestoreReport { revision: restore.revision.clone(), ..RestoreReport::default() };
         if restore.chosen.is_some() {
@@ -195,22 +206,36 @@ impl Agent {
         let Self { backups, source, turn, .. } = self.clone();
         let (cluster, paced) = (self.cluster(&target)?, self.cluster(&target)?.paced());
         let (board, mut task) = (watch::Sender::new(Board::default()), JoinSet::new());
-        let (mut settings, own) = (backups.clone(), target.clone());
         let checker = Checker { backups, source, cluster, paced, board: board.clone(), turn };
-        task.spawn(async move {
-            let moved = async {
-                while settings.target().is_some_and(|now| is_same_folder(&now, &own)) {
-                    settings.changed().await;
-                }
-            };
-            tokio::select! {
-                biased;
-                () = moved => {}
-                () = checker.run() => {}
-            }
-        });
+        task.spawn(until_moved(self.backups.clone(), target.clone(), checker.run()));
         known.checking = Some(Checking { target, board: board.clone(), task });
         Ok(board)
+    }
+
+    /// Starts or stops the search for holes, and returns what it has found.
+    fn holes(&self, known: &mut Known) -> Holes {
+        let is_checker = known.checking.as_ref().is_some_and(|checking| checking.board.borrow().is_chosen);
+        let Some((target, interval)) = self.backups.target().zip(self.source.walk_interval(is_checker))
+        else {
+            known.searching = None;
+            return Holes::default();
+        };
+        if let Some(running) = known.searching.as_mut().filter(|it| is_same_folder(&it.target, &target))
+            && running.task.try_join_next().is_none()
+        {
+            return running.holes.borrow().clone();
+        }
+
+        known.searching = None;
+        // The checker reports this error.
+        let Ok(cluster) = self.cluster(&target) else { return Holes::default() };
+        let pending = Holes { is_pending: true, ..Holes::default() };
+        let (report, holes) = watch::channel(pending.clone());
+        let finder = HoleFinder::new(Arc::clone(&self.source), cluster);
+        let mut task = JoinSet::new();
+        task.spawn(until_moved(self.backups.clone(), target.clone(), finder.run(interval, report)));
+        known.searching = Some(Searching { target, holes, task });
+        pending
     }
 
     async fn choose(self, wanted: Restore) {
@@ -242,6 +267,20 @@ pub(crate) async fn write(
         let _ = timeout(END_TIMEOUT, cluster.child(name).clear()).await;
     }
     writer.complete(written?).await.map(drop)
+}
+
+/// Ends the work when the settings name another folder than `target`.
+async fn until_moved(mut settings: Backups, target: Target, work: impl Future<Output = ()>) {
+    let moved = async {
+        while settings.target().is_some_and(|now| is_same_folder(&now, &target)) {
+            settings.changed().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = moved => {}
+        () = work => {}
+    }
 }
 
 fn is_same_folder(one: &Target, other: &Target) -> bool {

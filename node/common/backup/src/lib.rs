@@ -16,6 +16,7 @@
 //! | [`Backups`] | the settings of a member, its routes for the operator, and its restore |
 //! | [`Source`] | what a kind contributes |
 //! | [`Writer`], [`Reader`] | one backup |
+//! | [`ArchiveWalk`] | how a kind looks for holes in its continuous archive |
 //! | [`Folder`] | plain objects |
 //! | [`Budget`], [`ReadAhead`] | the memory for pieces under way, and downloads in order |
 //! | [`Journal`] | how far backups and other long tasks are, and the failures of a server |
@@ -31,6 +32,7 @@ mod checker;
 mod connection;
 mod environment;
 mod folder;
+mod holes;
 mod inventory;
 mod journal;
 mod parts;
@@ -43,12 +45,14 @@ mod style;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use async_trait::async_trait;
 pub use bookmark::Bookmark;
 pub use budget::{Budget, Reservation, Transfer};
 pub use connection::public_cas;
 pub use folder::{Folder, Object};
+pub use holes::{ArchiveWalk, WalkStep};
 pub use journal::{Journal, RunningTask};
 pub use parts::{Manifest, Reader, Writer};
 pub use quartet_client::backup::{Archive, Bucket, Chosen, Restore, Target};
@@ -98,6 +102,17 @@ pub trait Source: Send + Sync + 'static {
     /// Must not wait.
     fn archive(&self) -> Archive {
         Archive::default()
+    }
+
+    /// The pause between two rounds of the search for holes. None unless this is the one member that searches now.
+    /// `is_checker`: whether the operator has chosen this member to check the backups. Must not wait.
+    fn walk_interval(&self, _is_checker: bool) -> Option<Duration> {
+        None
+    }
+
+    /// None if no archive follows this backup.
+    fn walk(&self, _backup: &Reader) -> Result<Option<Box<dyn ArchiveWalk>>, Error> {
+        Ok(None)
     }
 }
 

@@ -342,6 +342,11 @@ impl Manifest {
         self.base.as_deref()
     }
 
+    /// A copy that is small enough to keep.
+    pub(crate) fn without_parts(&self) -> Self {
+        Self { parts: Parts::default(), ..self.clone() }
+    }
+
     pub fn part_bytes(&self, name: &str) -> u64 {
         self.parts.0.get(name).into_iter().flatten().map(|piece| piece.bytes).sum()
     }

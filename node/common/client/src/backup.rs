@@ -1,6 +1,8 @@
 //! Backups of all kinds: the members' settings, and `/v1/backups` on the authenticated port.
 
+pub mod holes;
 pub mod options;
+pub mod schedule;
 pub mod standby;
 
 use std::collections::BTreeMap;
@@ -10,6 +12,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{AdminError, MemberClient};
+use holes::Holes;
 
 /// Contains a [`Target`].
 pub const BACKUP_FILE: &str = "backup.json";
@@ -112,6 +115,7 @@ pub struct Report {
     /// Why the last listing failed.
     pub error: Option<String>,
     pub archive: Archive,
+    pub holes: Holes,
     pub restore: Option<RestoreReport>,
 }
 

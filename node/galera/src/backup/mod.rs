@@ -10,9 +10,12 @@ mod zstd;
 
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::OptionFuture;
-use quartet_backup::{Archive, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait};
+use quartet_backup::{
+    Archive, ArchiveWalk, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait,
+};
 use quartet_client::galera::{MemberState, Position};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -143,6 +146,17 @@ impl Source for Databases {
 
     fn archive(&self) -> Archive {
         self.archiver.as_ref().map(|archiver| archiver.report()).unwrap_or_default()
+    }
+
+    fn walk_interval(&self, _: bool) -> Option<Duration> {
+        self.archiver.as_ref()?.walk_interval()
+    }
+
+    fn walk(&self, backup: &Reader) -> Result<Option<Box<dyn ArchiveWalk>>, Error> {
+        let Details { version, point, .. } = backup.manifest().details()?;
+        let Some((archiver, point)) = self.archiver.as_ref().zip(point) else { return Ok(None) };
+        let store = Store::new(backup.cluster(), &version);
+        Ok(Some(Box::new(archiver.walk(store, point, backup.manifest().summary.completed_at))))
     }
 }
 

@@ -14,7 +14,9 @@
 //!
 //! Runs neither PostgreSQL nor pgBackRest.
 
+pub mod exact;
 pub mod expiry;
+pub mod history;
 pub mod moves;
 pub mod point;
 pub mod standby;

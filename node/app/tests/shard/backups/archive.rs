@@ -1,5 +1,7 @@
 //! When the archive of WAL continues, and how long its expired parts stay. `QUARTET_SEED` repeats the steps of a run.
 
+mod holes;
+
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};

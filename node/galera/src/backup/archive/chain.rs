@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::FOLLOWER_INTERVALS;
 use super::scan::Piece;
 use super::store::{Store, whole_second};
+use super::walk::Confirmed;
 use crate::backup::Details;
 use crate::unreplicated::origin::Origin;
 
@@ -38,6 +39,8 @@ struct Base {
     series: String,
     completed: Timestamp,
     found: Instant,
+    /// The backup's own point.
+    first: Option<Timestamp>,
     /// The last point that follows the backup without a gap. None if the backup has no point.
     reached: Option<Timestamp>,
     origin: Option<Origin>,
@@ -67,6 +70,11 @@ impl Chain {
             base.reached = Some(piece.to.at);
         }
         self.head = Some(piece);
+    }
+
+    pub(super) fn confirmed(&self) -> Confirmed {
+        let base = self.base.as_ref()?;
+        Some(base.first?..=base.reached?)
     }
 
     pub(super) fn origin_to_ask(&self) -> Option<Origin> {
@@ -129,6 +137,7 @@ impl Chain {
                         series: version,
                         completed: backup.manifest().summary.completed_at,
                         found: Instant::now(),
+                        first: point.map(|point| point.at),
                         reached: point.map(|point| point.at),
                         origin,
                         applied: None,

@@ -12,15 +12,18 @@ mod scan;
 mod store;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use quartet_backup::{Archive, Error, Folder, Writer};
 use quartet_client::galera::is_volume_full;
 use tokio::io::{DuplexStream, duplex};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 pub(super) use point::Point;
@@ -37,6 +40,7 @@ use chain::Chain;
 use logs::Span;
 use scan::{Piece, Scanner};
 use store::{Listing, Window};
+use walk::{Confirmed, PieceWalk};
 
 /// The part of a backup with the transactions up to its point.
 const PART: &str = "binlog";
@@ -44,6 +48,8 @@ const TICK: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(55);
 /// Members other than the writer check after this many intervals whether a piece is in the bucket.
 const FOLLOWER_INTERVALS: u32 = 3;
+/// The writer looks for holes after this many intervals.
+const WALK_INTERVALS: u32 = 12;
 /// Without a new point in the bucket for this time, the archive has a problem.
 const DELAY_MAX: Duration = Duration::from_secs(150);
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -57,6 +63,7 @@ pub(crate) struct Archiver {
     retention: Duration,
     volume: Arc<Volume>,
     state: Mutex<State>,
+    confirmed: watch::Sender<Confirmed>,
     /// A running backup holds this lock, so that the logs after its end are kept.
     pub(super) backup: tokio::sync::Mutex<()>,
 }
@@ -83,6 +90,7 @@ impl Archiver {
             volume: Arc::clone(&members.volume),
             members,
             state: Mutex::default(),
+            confirmed: watch::Sender::default(),
             backup: tokio::sync::Mutex::default(),
         }))
     }
@@ -100,6 +108,16 @@ impl Archiver {
             report.problem.get_or_insert(format!("the archiving of transactions is behind: {why}"));
         }
         report
+    }
+
+    /// None unless this member is the writer, which alone knows how far the archive has been complete.
+    pub(super) fn walk_interval(&self) -> Option<Duration> {
+        self.state().report.is_some().then(|| self.interval * WALK_INTERVALS)
+    }
+
+    /// `completed`: the end of the backup that has this point.
+    pub(super) fn walk(&self, store: Store, point: Point, completed: Timestamp) -> PieceWalk {
+        PieceWalk::new(store, point.at, completed, self.confirmed.subscribe())
     }
 
     /// Adds the transactions from the end of a backup to the next point.
@@ -239,6 +257,7 @@ impl Archiver {
                 self.members.options.backups.open(&target.s3).map(|prefix| prefix.child(&target.cluster));
             let mut chain = Chain::new(self.interval);
             let mut window = Window::WIDEST;
+            self.confirmed.send_replace(None);
             while self.members.options.backups.target().as_ref() == Some(&target) {
                 if let Err(error) =
                     async { self.send_due(&cluster.clone()?, &mut chain, &mut window).await }.await
@@ -294,6 +313,7 @@ impl Archiver {
                 chain.prove(self.members.applied_by(origin).await);
             }
             let found = chain.report(cluster).await?;
+            self.confirmed.send_replace(chain.confirmed());
             if let Some((report, _)) = &mut self.state().report {
                 *report = found;
             }

@@ -8,7 +8,7 @@
 //! Two members have the same transactions in different bytes. Either may replace the other's piece. If the bucket
 //! refuses that, the first one stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{self, BoxFuture, FutureExt};
@@ -85,6 +85,8 @@ impl Window {
 pub(super) struct Listing {
     /// The end of each piece, by its start.
     pub(super) pieces: BTreeMap<Timestamp, Timestamp>,
+    /// The checksums of the chunks, by the start of their piece.
+    pub(super) chunks: BTreeMap<Timestamp, BTreeSet<String>>,
     /// For each object, the start of its piece, and when it was written.
     written: Vec<(Timestamp, Timestamp)>,
 }
@@ -180,6 +182,8 @@ impl Store {
                 && from < to
             {
                 listing.pieces.insert(from, to);
+            } else if let Some((_, sum)) = object.name.split_once('.') {
+                listing.chunks.entry(from).or_default().insert(sum.to_owned());
             }
         }
         Ok(listing)
@@ -273,7 +277,12 @@ impl Store {
         parse().ok_or_else(|| Error::Damaged(self.0.child(&name(from, to)).to_string()))
     }
 
-    async fn chunk(&self, from: Timestamp, sum: &str) -> Result<Vec<u8>, Error> {
+    /// The URL of the piece that begins at this point, without its end.
+    pub(super) fn piece_url(&self, from: Timestamp) -> String {
+        format!("{}-*", self.0.child(&key(from)))
+    }
+
+    pub(super) async fn chunk(&self, from: Timestamp, sum: &str) -> Result<Vec<u8>, Error> {
         let name = format!("{}.{sum}", key(from));
         let content = self.0.get(&name).await?;
         if checksum(&content) == sum {

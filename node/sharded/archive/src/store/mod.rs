@@ -15,6 +15,7 @@ mod manifest;
 mod segment_set;
 mod verify;
 mod wal_files;
+mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +28,12 @@ use quartet_backup::{Error, Folder};
 use quartet_client::database::Lsn;
 pub use verify::Checked;
 pub use wal_files::{ArchivedSegment, WalFiles};
+pub use walk::WalWalk;
 
 use crate::{REPOSITORY, Stanza};
 
 const MANIFEST: &str = "backup.manifest";
-const SEGMENT_BYTES: u64 = 16 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 /// The most that one request of S3 deletes.
 const DELETIONS_AT_ONCE: usize = 1000;
 

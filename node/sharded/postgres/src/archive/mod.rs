@@ -1,6 +1,5 @@
 //! A primary's part of backups: it archives WAL, and takes base backups when a router asks for them.
 
-mod history;
 mod push;
 mod relay;
 mod repository;
@@ -12,9 +11,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
-pub(crate) use history::History;
 use prometheus_client::metrics::counter::Counter;
 pub(crate) use push::failed;
+pub(crate) use quartet_archive::history::History;
 use quartet_archive::store::Store;
 use quartet_archive::{Base, Job, PATH, Report, Task, location};
 use quartet_backup::{Error, Target};

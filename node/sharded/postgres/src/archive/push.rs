@@ -7,13 +7,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quartet_archive::history::History;
 use quartet_archive::point::read_optional;
 use quartet_archive::store::Store;
 use quartet_archive::{End, Stanza};
 use quartet_backup::{Error, Folder};
 use quartet_client::database::Lsn;
 
-use super::history::History;
 use super::{Archiver, Repository};
 use crate::sql::{Session, SqlError};
 use crate::wal::SEGMENT_BYTES;

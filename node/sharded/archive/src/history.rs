@@ -1,19 +1,20 @@
 //! The timelines of a primary, and whether it can continue an archive. Pure.
 
-use quartet_archive::End;
 use quartet_client::database::Lsn;
 
-use crate::wal::SEGMENT_BYTES;
+use crate::End;
+use crate::store::SEGMENT_BYTES;
 
-pub(crate) struct History {
-    pub(super) timeline: u32,
+#[derive(Clone)]
+pub struct History {
+    pub timeline: u32,
     /// The earlier timelines with their ends, oldest first.
     earlier: Vec<(u32, u64)>,
 }
 
 impl History {
     /// `text`: the history file of `timeline`.
-    pub(crate) fn parse(timeline: u32, text: &str) -> Self {
+    pub fn parse(timeline: u32, text: &str) -> Self {
         let entry = |line: &str| {
             let mut words = line.split_whitespace();
             Some((words.next()?.parse().ok()?, words.next()?.parse::<Lsn>().ok()?.0))
@@ -23,14 +24,14 @@ impl History {
 
     /// Whether everything in the archive is part of this history. Two primaries can get the same timeline, so its writer
     /// counts, too. `writer`: the incarnation that has written the archive's timeline in this history, if that is known.
-    pub(super) fn continues(&self, end: &End, own: u64, writer: Option<u64>) -> bool {
+    pub fn continues(&self, end: &End, own: u64, writer: Option<u64>) -> bool {
         let reaches = |(timeline, until): &(u32, u64)| *timeline == end.timeline && *until >= end.position.0;
         (end.timeline, end.writer) == (self.timeline, own)
             || writer == Some(end.writer) && self.earlier.iter().any(reaches)
     }
 
     /// The file of the segment that starts here. A segment in which a timeline ends belongs to the next one.
-    pub(crate) fn segment(&self, start: u64) -> String {
+    pub fn segment(&self, start: u64) -> String {
         let earlier = self.earlier.iter().find(|(_, until)| start + SEGMENT_BYTES <= *until);
         let timeline = earlier.map_or(self.timeline, |(timeline, _)| *timeline);
         format!("{timeline:08X}{:08X}{:08X}", start >> 32, (start & 0xFFFF_FFFF) / SEGMENT_BYTES)
@@ -40,9 +41,9 @@ impl History {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use quartet_archive::Stanza;
 
     use super::*;
+    use crate::Stanza;
 
     fn history() -> History {
         History::parse(

@@ -1,0 +1,48 @@
+//! What the status says about objects that are missing in the archive of WAL or of the binary log.
+
+use jiff::Timestamp;
+use quartet_client::backup::holes::{Hole, Holes};
+use quartet_crds::common::BackupStatus;
+
+use super::time;
+
+/// The earliest hole after the newest backup. Only a new backup makes later times restorable.
+pub(super) fn current<'a>(reports: &[&'a Holes], status: &BackupStatus) -> Option<&'a Hole> {
+    let newest = status.backups.first()?;
+    let holes = reports.iter().flat_map(|report| report.after.range(newest.name.clone()..));
+    holes.map(|(_, hole)| hole).min_by_key(|hole| hole.until)
+}
+
+/// `until`: the end of the archive, if a member reports it. `may_have_hole`: the last status had a problem, and no member
+/// has checked the archive since.
+pub(super) fn set_restorable_until(
+    status: &mut BackupStatus,
+    until: Option<Timestamp>,
+    hole: Option<&Hole>,
+    may_have_hole: bool,
+) {
+    let last = status.restorable_until.as_ref().map(|last| last.0);
+    let limits = [until.or(last), hole.map(|hole| hole.until), last.filter(|_| may_have_hole)];
+    status.restorable_until = limits.into_iter().flatten().min().map(time);
+}
+
+/// `failure`: what else is wrong, such as the error of the backup that should pass the hole.
+pub(super) fn message(Hole { object, until }: &Hole, failure: Option<&str>) -> String {
+    let failure = failure.map(|failure| format!(" {failure}")).unwrap_or_default();
+    format!("{object} is missing in the archive. Times after {} need a new backup.{failure}", time(*until).0)
+}
+
+/// Warnings for the holes before the newest backup. No backup can repair those.
+pub(super) fn events(reports: &[&Holes], status: &BackupStatus) -> Vec<(bool, &'static str, String)> {
+    let mut events = Vec::new();
+    for (next, backup) in status.backups.iter().zip(status.backups.iter().skip(1)) {
+        for Hole { object, until } in reports.iter().filter_map(|report| report.after.get(&backup.name)) {
+            let (from, to) = (time(*until).0, next.completed_at.0);
+            let note = format!(
+                "{object} is missing in the archive. Times between {from} and {to} cannot be restored."
+            );
+            events.push((true, "ArchiveIncomplete", note));
+        }
+    }
+    events
+}
