@@ -2,6 +2,7 @@
 
 mod archive;
 mod differential;
+mod exact;
 mod faults;
 mod options;
 mod resume;

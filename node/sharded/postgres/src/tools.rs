@@ -141,7 +141,7 @@ impl Drop for Group {
     }
 }
 
-async fn read(from: &mut Option<impl tokio::io::AsyncRead + Unpin>) -> String {
+pub(crate) async fn read(from: &mut Option<impl tokio::io::AsyncRead + Unpin>) -> String {
     let mut output = Vec::new();
     if let Some(from) = from {
         // Use what was read before an error.

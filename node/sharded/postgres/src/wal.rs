@@ -52,6 +52,11 @@ pub(crate) fn segment(name: &str) -> Option<u64> {
     Some((number(name.get(8..16)?)? << 32) / SEGMENT_BYTES + number(name.get(16..)?)?)
 }
 
+/// The timeline in the name of a segment.
+pub(crate) fn timeline(name: &str) -> Option<u32> {
+    u32::from_str_radix(name.get(..8)?, 16).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -51,9 +51,7 @@ pub fn java_arguments(folder: &Path) -> [PathBuf; 3] {
 /// The folder with the programs of this version of PostgreSQL from conda-forge, such as `17.10`. No search for PostgreSQL
 /// finds them, so all other tests keep the system's version.
 pub fn postgres(version: &str) -> PathBuf {
-    // The server then runs as another user, which cannot read root's home.
-    let parent = if rustix::process::geteuid().is_root() { "/var/cache/quartet".into() } else { cache() };
-    let folder = once(parent.join(format!("postgresql-{version}")), |into| {
+    let folder = once(cache_of_servers().join(format!("postgresql-{version}")), |into| {
         let create =
             ["create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge", "--prefix"];
         run(Command::new("micromamba")
@@ -62,6 +60,14 @@ pub fn postgres(version: &str) -> PathBuf {
             .arg(format!("postgresql={version}")));
     });
     folder.join("server/bin")
+}
+
+/// The pgBackRest of the image with PostgreSQL 17. That of Debian 12 supports no version after 15.
+pub fn newer_pgbackrest() -> PathBuf {
+    let folder = once(cache_of_servers().join("pgbackrest-debian-13"), |into| {
+        run(Command::new("sh").args(["-c", include_str!("pgbackrest.sh"), "sh"]).arg(into));
+    });
+    folder.join("pgbackrest")
 }
 
 /// The folder with the packages of a list. Another list gets another folder.
@@ -74,6 +80,11 @@ pub fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
 fn cache() -> PathBuf {
     let in_home = || std::env::home_dir().unwrap().join(".cache/quartet");
     std::env::var_os("QUARTET_CACHE").map_or_else(in_home, PathBuf::from)
+}
+
+/// For root, a server runs as another user, which cannot read root's home.
+fn cache_of_servers() -> PathBuf {
+    if rustix::process::geteuid().is_root() { "/var/cache/quartet".into() } else { cache() }
 }
 
 /// Fills the folder unless that was done before, also by another process.

@@ -160,7 +160,7 @@ impl Restorer {
         self.state.catching_up.forget_failures();
     }
 
-    async fn history(&self, files: &WalFiles, timeline: u32) -> Result<History, Error> {
+    pub(super) async fn history(&self, files: &WalFiles, timeline: u32) -> Result<History, Error> {
         let Some(name) = history_name(timeline) else { return Ok(History::parse(timeline, "")) };
         let text = files.history(&name).await?;
         let history = History::parse(timeline, &String::from_utf8_lossy(&text));
@@ -173,7 +173,7 @@ impl Restorer {
     }
 }
 
-async fn download(segment: ArchivedSegment, path: PathBuf) -> Result<u64, Error> {
+pub(super) async fn download(segment: ArchivedSegment, path: PathBuf) -> Result<u64, Error> {
     let partial = path.with_extension("part");
     // The thread of a canceled download may still write to the old file.
     let file = state::remove(&partial).and_then(|()| File::create_new(&partial)).map_err(volume_error)?;

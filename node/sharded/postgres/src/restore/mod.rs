@@ -7,21 +7,25 @@
 //! |---|---|
 //! | `state` | the record on the volume, and the route for the routers |
 //! | `rebuild` | chooses the backup for a standby's empty volume |
+//! | `exact`, `waldump` | find the last commit before a time, for a database with one shard |
 //! | `fetch` | downloads WAL into a spool |
 //! | `catch_up` | tells a promotion whether it should wait for more WAL |
 //! | `replay` | runs PostgreSQL, and gives it the WAL that it may replay |
 
 mod catch_up;
+mod exact;
 mod fetch;
 mod rebuild;
 mod replay;
 mod state;
+mod waldump;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use quartet_archive::point::{Details, Mark, Point};
 use quartet_archive::standby::Follower;
 use quartet_backup::{Backups, Bucket, Chosen, Error, Folder, Reader};
@@ -86,11 +90,23 @@ impl Restorer {
 
     /// Records all that is needed of the backup's description, which the source's retention will remove.
     async fn begin_restore(&self, backup: Reader, chosen: Chosen) -> Result<(), Error> {
-        let point = chosen_point(&backup, &chosen).await?;
-        let base = self.of_shard(&Details::of(backup.manifest())?.shards)?.clone();
+        let details = Details::of(backup.manifest())?;
+        let base = self.of_shard(&details.shards)?.clone();
+        let time = chosen_time(&details, &chosen)?;
+
+        // The router has chosen a point if no time was asked for, or if it is of release 0.7.0.
+        let is_asked = self.backups().restore().is_some_and(|restore| restore.time == Some(time));
+        let is_exact = details.restores_exactly() && (is_asked || !details.has_point(&backup, time).await?);
+        let (point, last_commit) = if is_exact {
+            let span = details.span(&backup, time).await?;
+            Box::pin(self.exact_point(backup.cluster(), span, time)).await?
+        } else {
+            (details.point(&backup, time).await?, None)
+        };
 
         tracing::info!(backup = chosen.backup, point = %point.at, "restoring");
-        self.state.replace(Record::new(chosen, base, Follower::new(point, true), false)).await
+        let record = Record::new(chosen, base, Follower::new(point, true), false);
+        self.state.replace(Record { last_commit, ..record }).await
     }
 
     /// The source of a standby may remove a backup while it is copied.
@@ -211,9 +227,12 @@ impl Drop for Restorer {
 
 async fn chosen_point(backup: &Reader, chosen: &Chosen) -> Result<Point, Error> {
     let details = Details::of(backup.manifest())?;
-    let at = chosen.point.as_deref().map_or(Ok(details.point.at), str::parse);
-    let at = at.map_err(|error| Error::caused("the restore point", &error))?;
-    details.point(backup, at).await
+    details.point(backup, chosen_time(&details, chosen)?).await
+}
+
+fn chosen_time(details: &Details, chosen: &Chosen) -> Result<Timestamp, Error> {
+    let time = chosen.point.as_deref().map_or(Ok(details.point.at), str::parse);
+    time.map_err(|error| Error::caused("the restore point", &error))
 }
 
 /// None for the first timeline.

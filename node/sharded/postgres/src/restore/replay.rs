@@ -29,11 +29,12 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A standby reads an invalid record again and again. That is reported after this time, and nothing is stopped.
 const STUCK_AFTER: Duration = Duration::from_mins(5);
 
-const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 13] = [
     ("listen_addresses", ""),
     ("primary_conninfo", ""),
     ("synchronous_standby_names", ""),
     ("recovery_target_action", "promote"),
+    ("recovery_target_inclusive", "on"),
     // Otherwise the new spec could not have lower limits than the old one.
     ("hot_standby", "off"),
     ("log_min_messages", "warning"),
@@ -65,7 +66,7 @@ impl Restorer {
 
             // The signal is gone before the new timeline has its checkpoint. Without it, PostgreSQL would ignore the target.
             let has_ended = goal.is_final && self.control().await?.timeline > timeline;
-            let started = self.start(&goal, timeline, has_ended);
+            let started = self.start(self.target(&goal)?, timeline, has_ended);
             let mut server = started.map_err(|error| Error::caused("cannot start PostgreSQL", &error))?;
             let session = self.feed(&server, &goal).await?;
             if let Some(session) = &session {
@@ -166,13 +167,22 @@ impl Restorer {
         Ok(())
     }
 
-    fn start(&self, goal: &Goal, timeline: u32, has_ended: bool) -> io::Result<Server> {
+    /// The setting that ends the recovery. PostgreSQL refuses a second one, even if it is empty.
+    fn target(&self, goal: &Goal) -> Result<(&'static str, String), Error> {
+        Ok(match self.state.record()?.last_commit {
+            Some(start) => ("recovery_target_lsn", start.to_string()),
+            None if goal.is_final => ("recovery_target_name", goal.counted.name.clone()),
+            None => ("recovery_target_name", String::new()),
+        })
+    }
+
+    fn start(&self, target: (&str, String), timeline: u32, has_ended: bool) -> io::Result<Server> {
         let Instance { programs, children, data, .. } = &self.instance;
         let Local { run_dir, port } = self.local();
         let own = [
             ("unix_socket_directories", run_dir.display().to_string()),
             ("recovery_target_timeline", timeline.to_string()),
-            ("recovery_target_name", if goal.is_final { goal.counted.name.clone() } else { String::new() }),
+            target,
         ];
         let settings = SETTINGS.map(|(name, value)| (name, value.to_owned())).into_iter().chain(own);
         let settings: BTreeMap<_, _> = settings.map(|(name, value)| (name.to_owned(), value)).collect();

@@ -10,6 +10,7 @@ use axum::{Json, Router};
 use quartet_archive::Base;
 use quartet_archive::standby::{Follower, FollowerReport, Goal, PATH, Round, Survey};
 use quartet_backup::{Chosen, Error};
+use quartet_client::database::Lsn;
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,9 @@ pub(super) struct Record {
     /// See [`FollowerReport::left_behind`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) left_behind: Option<String>,
+    /// The replay stops after the commit that begins here, and not at a restore point of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_commit: Option<Lsn>,
 }
 
 /// These run, and fail, side by side.
@@ -140,7 +144,7 @@ impl RestoreState {
 impl Record {
     /// Nothing is copied yet.
     pub(super) fn new(chosen: Chosen, base: Base, follower: Follower, is_standby: bool) -> Self {
-        Self { chosen, base, is_standby, is_copied: false, follower, left_behind: None }
+        Self { chosen, base, is_standby, is_copied: false, follower, left_behind: None, last_commit: None }
     }
 
     fn apply(&mut self, shard: usize, round: Round) {

@@ -66,7 +66,7 @@ struct State {
     stanzas: Vec<Stanza>,
     /// A shard has started another stanza since then, at this time.
     gap: Option<(usize, Timestamp)>,
-    /// The time of the newest point.
+    /// The latest time that the newest point can restore.
     until: Option<Timestamp>,
     /// When there last was a recent point. None without a backup.
     checked: Option<Instant>,
@@ -181,7 +181,8 @@ impl BackupCoordinator {
             }
         };
         let mut state = self.state();
-        (state.gap, state.until, state.checked) = (None, Some(point.at), Some(Instant::now()));
+        (state.gap, state.until, state.checked) =
+            (None, Some(point.restorable_until()), Some(Instant::now()));
         Ok(self.interval().saturating_sub(age(&point)))
     }
 

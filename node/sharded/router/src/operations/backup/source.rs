@@ -8,9 +8,11 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use quartet_archive::expiry::Expired;
 use quartet_archive::point::{Details, Mark, Point};
-use quartet_archive::store::Store;
+use quartet_archive::store::{Store, WalWalk};
 use quartet_archive::{REPOSITORY, Stanza, location};
-use quartet_backup::{Archive, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait};
+use quartet_backup::{
+    Archive, ArchiveWalk, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait,
+};
 use serde_json::{Value, json};
 
 use super::BackupCoordinator;
@@ -114,12 +116,14 @@ impl Source for BackupCoordinator {
         {
             return Err(Error::new(format!("spec.restore.backup: {name} cannot be restored: {why}")));
         }
-        let point = match wanted.time {
-            None if wanted.backup == backup.manifest().summary.name => details.point,
-            time => details.last_point(backup, time).await?,
+        let exact_time = wanted.time.filter(|_| details.restores_exactly());
+        let point = match exact_time {
+            Some(time) => details.span(backup, time).await?.before,
+            None if wanted.time.is_none() && wanted.backup == backup.manifest().summary.name => details.point,
+            None => details.last_point(backup, wanted.time).await?,
         };
         point.check_sharding(&self.router.shards().settings.borrow())?;
-        Ok(Some(point.at.to_string()))
+        Ok(Some(exact_time.unwrap_or(point.at).to_string()))
     }
 
     async fn prune(&self, cluster: &Folder, kept: &[Manifest]) -> Result<(), Error> {
@@ -148,6 +152,14 @@ impl Source for BackupCoordinator {
 
     fn has_more_to_prune(&self) -> bool {
         self.has_more_to_prune.load(Ordering::Relaxed)
+    }
+
+    fn walk_interval(&self, is_checker: bool) -> Option<Duration> {
+        is_checker.then_some(self.options.interval)
+    }
+
+    fn walk(&self, backup: &Reader) -> Result<Option<Box<dyn ArchiveWalk>>, Error> {
+        Ok(Some(Box::new(WalWalk::new(backup.cluster().clone(), backup.manifest())?)))
     }
 
     fn archive(&self) -> Archive {
