@@ -1,5 +1,6 @@
 //! What members log when they are healthy, and what they report when their server does not start.
 
+use jiff::Timestamp;
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::MemberState;
 use quartet_security::Mode;
@@ -37,6 +38,40 @@ async fn a_healthy_member_logs_little_and_no_error() {
             log.lines().any(|line| line.contains("Quorum results") && line.contains("/3 (joined"));
         assert!(has_whole_note, "{log}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_tables_are_logged_without_their_statements() {
+    let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &OLD).await;
+    cluster.start_all().await;
+    let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
+
+    let began = Timestamp::from_millisecond(Timestamp::now().as_millisecond()).unwrap();
+    for statement in [
+        "SET time_zone = '+09:00'",
+        "CREATE TEMPORARY TABLE scratch (id INT)",
+        "DROP TABLE scratch",
+        "CREATE TEMPORARY TABLE scratch (id INT)",
+        "DROP TABLE /* secret */ IF EXISTS scratch, missing, items",
+        "ALTER TABLE t0 ADD n INT, ALGORITHM = COPY",
+        "DROP TABLE t0",
+        "RENAME TABLE bulk TO `two\nlines`",
+        "DROP DATABASE shop",
+    ] {
+        client.query_drop(statement).await.unwrap();
+    }
+
+    let has_last = |log: &String| log.contains("two?lines");
+    let log = until("the last drop is logged", async || Some(cluster.log(0)).filter(has_last)).await;
+    assert!(!log.contains("secret"), "{log}");
+    let drops = log
+        .lines()
+        .filter_map(|line| line.split_once("dropped table `shop`.")?.1.split_once(" by user `app` at "));
+    let (tables, times): (Vec<_>, Vec<Timestamp>) =
+        drops.map(|(table, time)| (table, time.parse::<Timestamp>().unwrap())).unzip();
+    assert_eq!(tables, ["`items`", "`t0`", "`two?lines`"]);
+    assert_eq!(log.matches("dropped table").count(), tables.len(), "{log}");
+    assert!(times.iter().all(|time| (began..=Timestamp::now()).contains(time)), "{times:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
-//! A healthy database logs little.
+//! A healthy database logs little, but names the tables that are dropped.
 
+use jiff::Timestamp;
 use quartet_test_support::{Process, sized, until, until_true};
 use serde_json::Value;
 
@@ -31,6 +32,14 @@ pub(super) fn assert_has_all_statements(log: &str) {
 fn logs(cluster: &Cluster) -> Vec<String> {
     let instances = cluster.shards.iter().flatten().map(|instance| &instance.process);
     instances.chain(cluster.routers.iter().map(|router| &router.process)).map(Process::output).collect()
+}
+
+/// Waits until the log says when the user `app` has dropped this table.
+pub(super) async fn time_of_drop(cluster: &Cluster, table: &str) -> Timestamp {
+    let start = format!("LOG:  dropped table {table} in database app by user app at ");
+    let time =
+        async || logs(cluster).concat().lines().find_map(|line| line.split_once(&start)?.1.parse().ok());
+    until(&format!("the drop of {table} is logged"), time).await
 }
 
 /// Waits until an instance of shard 0 has probed its server and reported so often.
@@ -83,6 +92,52 @@ async fn a_start_logs_no_errors_and_an_idle_database_next_to_nothing() {
         .await;
     let log = replica.process.output().split_off(before);
     assert!(!log.contains("FATAL"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_tables_are_logged_without_their_statements() {
+    let cluster = Cluster::start(Layout { shards: vec![1, 1], ..Layout::default() }).await;
+    let session = cluster.session().await;
+
+    // As in a database of release 0.7.0.
+    let earlier = "CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; \
+        DROP FUNCTION quartet.log_dropped_tables; COMMENT ON SCHEMA quartet IS '9'";
+    for shard in cluster.shards.iter().rev() {
+        shard[0].superuser().await.unwrap().batch_execute(earlier).await.unwrap();
+    }
+    for shard in &cluster.shards {
+        let server = shard[0].superuser().await.unwrap();
+        let exists = "SELECT FROM pg_proc WHERE proname = 'log_dropped_tables'";
+        until("the schema is upgraded", async || server.query_one(exists, &[]).await.ok()).await;
+    }
+
+    let began = Timestamp::from_millisecond(Timestamp::now().as_millisecond()).unwrap();
+    for statement in [
+        "SET timezone = 'Asia/Tokyo'",
+        "CREATE TEMPORARY TABLE scratch (id int)",
+        "DROP TABLE scratch",
+        "DROP TABLE IF EXISTS missing",
+        "DROP TABLE /* secret */ data",
+        "CREATE TABLE inner_table (id int)",
+        "DO $$ BEGIN DROP TABLE /* secret */ inner_table; END $$",
+        "CREATE SCHEMA shop",
+        "CREATE TABLE shop.\"two\nlines\" (id int PRIMARY KEY)",
+        "DROP SCHEMA shop /* secret */ CASCADE",
+    ] {
+        session.batch_execute(statement).await.unwrap();
+    }
+
+    for table in ["public.data", "public.inner_table", "shop.\"two?lines\""] {
+        let time = time_of_drop(&cluster, table).await;
+        assert!((began..=Timestamp::now()).contains(&time), "{table}: {time}");
+    }
+    let first = &cluster.shards[0][0].process;
+    let log = until("the last drop is logged", async || {
+        Some(first.output()).filter(|log| log.contains("two?lines"))
+    })
+    .await;
+    assert_eq!(log.matches("dropped table").count(), 3, "{log}");
+    assert!(!log.contains("secret"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

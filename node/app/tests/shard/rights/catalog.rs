@@ -24,13 +24,14 @@ const WITH_CALLERS_PATH: [(&str, &str); 12] = [
 ];
 
 /// The rights of `PUBLIC`, and why it has them. It may also call our functions that have the rights of their caller.
-const OF_PUBLIC: [(&str, &str); 22] = [
+const OF_PUBLIC: [(&str, &str); 23] = [
     ("EXECUTE await_replica", "only waits"),
     ("EXECUTE check_caller", "reads the catalog, and the call stack in English"),
     ("EXECUTE close_detours", "revokes only what no level may have"),
     ("EXECUTE confirm_time", "works only in a query that clients cannot send"),
     ("EXECUTE exclude_grants", "takes only the lock that parsing an INSERT takes"),
     ("EXECUTE keep_validated", "checks the owner"),
+    ("EXECUTE log_dropped_tables", "works only in an event trigger"),
     ("EXECUTE next_identity", "checks the right to insert"),
     ("EXECUTE record_change", "works only in an event trigger"),
     ("EXECUTE renew_catalog", "refuses clients that cannot write"),

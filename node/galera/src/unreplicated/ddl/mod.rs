@@ -39,13 +39,14 @@
 //!
 //! [`question`] and [`answer`] have the protocol. [`checks`] and [`imported`] have the reasons for a refusal. They read the
 //! statement's binary log events with [`write_set`], its text with [`statement`], and its table with [`definition`] and [`rows`].
-//! [`time_zone`] finds the session's time zone.
+//! [`time_zone`] finds the session's time zone, and [`dropped`] logs the tables that a statement drops.
 //!
 //! The managers also ask each other over HTTP: see `PATH` in [`outcome`], [`rows`] and [`history`].
 
 mod answer;
 mod checks;
 mod definition;
+mod dropped;
 pub(super) mod history;
 mod imported;
 mod local;

@@ -66,6 +66,8 @@ impl Unreplicated {
             return Err(UNRECORDED.into());
         }
 
+        self.log_dropped(proposal.client, &statement, &query).await;
+
         // `CREATE EVENT` and `ALTER EVENT` store the name of the zone, so an equal offset is not enough for them.
         let is_event = statement.command().1 == "EVENT";
         let zone = match proposal.zone.fixed_offset() {

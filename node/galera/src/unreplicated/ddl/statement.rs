@@ -39,6 +39,13 @@ pub(super) enum Filling {
     Partitions { removes_rows: bool },
 }
 
+/// What a `DROP` names. It may not exist.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Dropped {
+    Database(String),
+    Table { database: String, name: String },
+}
+
 impl<'a> Statement<'a> {
     pub(super) fn parse(text: &'a [u8], quoting: Quoting) -> Self {
         let mut tokens = tokens(text, quoting);
@@ -68,6 +75,28 @@ impl<'a> Statement<'a> {
         match name {
             [database, _dot, table] => Some((Some(database.name()?), table.name()?)),
             _ => Some((None, name.last()?.name()?)),
+        }
+    }
+
+    /// Empty unless the statement drops tables or a database. `current`: the session's database.
+    pub(super) fn dropped(&self, current: &str) -> Vec<Dropped> {
+        let list = self.after_object();
+        let list = if words(list).starts_with(&["IF", "EXISTS"]) { &list[2..] } else { list };
+        let table = |item: &[Token]| {
+            let (database, name) = match item {
+                [database, dot, name, ..] if dot.word == "." => (database.name()?, name),
+                [dot, name, ..] if dot.word == "." => (current.to_owned(), name),
+                _ => (current.to_owned(), item.first()?),
+            };
+            Some(Dropped::Table { database, name: name.name()? })
+        };
+
+        match self.command() {
+            ("DROP", "TABLE" | "TABLES") => split_at_commas(list).into_iter().filter_map(table).collect(),
+            ("DROP", "DATABASE" | "SCHEMA") => {
+                list.first().and_then(Token::name).map(Dropped::Database).into_iter().collect()
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -321,6 +350,17 @@ mod tests {
         }
         assert_eq!(parse("ALTER IGNORE TABLE t ADD UNIQUE (a)").filling(), Some(Filling::Ordered));
         assert_eq!(parse("CREATE PROCEDURE p() ALTER TABLE t ADD id SERIAL").filling(), None);
+    }
+
+    #[test]
+    fn a_drop_names_each_of_its_tables() {
+        let table =
+            |database: &str, name: &str| Dropped::Table { database: database.into(), name: name.into() };
+        let dropped = parse("drop tables if exists a, `b,``c`.d, .e NOWAIT CASCADE").dropped("shop");
+        assert_eq!(dropped, [table("shop", "a"), table("b,`c", "d"), table("shop", "e")]);
+
+        assert_eq!(parse("DROP SCHEMA IF EXISTS `a b`").dropped(""), [Dropped::Database("a b".into())]);
+        assert_eq!(parse("ALTER TABLE a DROP b").dropped("shop"), []);
     }
 
     #[test]

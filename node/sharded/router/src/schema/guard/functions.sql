@@ -171,6 +171,21 @@ BEGIN
   END IF;
 END $$;
 
+-- Tells users the time for a restore: it is before the commit. Only a superuser can choose these settings of the log, without
+-- which the text of the statement would follow each line.
+CREATE OR REPLACE FUNCTION quartet.log_dropped_tables() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET log_min_error_statement = panic SET log_error_verbosity = terse
+SET client_min_messages = error AS $$
+DECLARE
+  names text;
+BEGIN
+  FOR names IN SELECT format('%s in database %I by user %I', object_identity, current_database(), session_user)
+      FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table' AND NOT is_temporary LOOP
+    RAISE LOG 'dropped table % at %', regexp_replace(names, '[[:cntrl:]]', '?', 'g'),
+      to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
+  END LOOP;
+END $$;
+
 -- It keeps the search path of the command, to pass it on. In an upgrade it already runs, so it is replaced last.
 CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
@@ -178,6 +193,9 @@ DECLARE
   settings pg_catalog.jsonb;
 BEGIN
   PERFORM quartet.record_change(TG_EVENT);
+  IF TG_EVENT OPERATOR(pg_catalog.=) 'sql_drop' THEN
+    PERFORM quartet.log_dropped_tables();
+  END IF;
   IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
     RETURN;
   END IF;
