@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+use jiff::Timestamp;
 
 use crate::dialog::Dialog;
 use crate::kubectl::Kubectl;
+use crate::restore;
 
 /// Inspects and operates Quartet's resources.
 #[derive(Parser)]
@@ -27,6 +29,8 @@ pub(crate) enum Command {
     Connect(Connect),
     /// Takes a backup now.
     Backup(Name),
+    /// Creates a copy of a resource from its backups. The resource itself is not changed.
+    Restore(Restore),
     /// Restarts the members, one at a time.
     Restart(Name),
     /// Makes a replica the primary of its shard, or continues a stopped cluster from one member.
@@ -75,6 +79,30 @@ pub(crate) struct Connect {
 }
 
 #[derive(clap::Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    pub(crate) name: Name,
+    /// The name of the copy. Its namespace is that of the source, unless you give another.
+    #[arg(long, env = "QUARTET_TO", value_name = "[NAMESPACE/]NEW", value_parser = destination)]
+    pub(crate) to: Destination,
+    /// For the two databases, such as 2027-01-31T14:05:00Z. Default: the newest state in the bucket.
+    #[arg(long, env = "QUARTET_TIME", value_parser = restore::parse_time, conflicts_with = "backup")]
+    pub(crate) time: Option<Timestamp>,
+    /// A name from status.backups.
+    #[arg(long, env = "QUARTET_BACKUP")]
+    pub(crate) backup: Option<String>,
+    /// Create nothing, and print the copy's manifest.
+    #[arg(long, env = "QUARTET_PRINT")]
+    pub(crate) print: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Destination {
+    pub(crate) namespace: Option<String>,
+    pub(crate) name: String,
+}
+
+#[derive(clap::Args)]
 pub(crate) struct Report {
     #[command(flatten)]
     pub(crate) name: Name,
@@ -84,6 +112,20 @@ pub(crate) struct Report {
     /// Where the operator runs. Its log lines about this resource are included.
     #[arg(long, env = "QUARTET_OPERATOR_NAMESPACE", default_value = "quartet-system")]
     pub(crate) operator_namespace: String,
+}
+
+fn destination(text: &str) -> Result<Destination, String> {
+    let text = text.trim().to_lowercase();
+    let (namespace, name) =
+        text.split_once('/').map_or((None, &*text), |(namespace, name)| (Some(namespace), name));
+
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    if !is_name(name) || !namespace.is_none_or(is_name) {
+        return Err("must be NAME or NAMESPACE/NAME, with letters, digits and hyphens".to_owned());
+    }
+    Ok(Destination { namespace: namespace.map(str::to_owned), name: name.to_owned() })
 }
 
 fn pod(text: &str) -> Result<String, String> {

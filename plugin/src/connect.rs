@@ -104,7 +104,8 @@ impl Settings {
     }
 }
 
-fn quoted(text: &str) -> String {
+/// As one word for a shell.
+pub(crate) fn quoted(text: &str) -> String {
     let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "-_=/.:".contains(it));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

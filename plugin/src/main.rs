@@ -13,6 +13,7 @@ mod redact;
 mod report;
 mod requests;
 mod resource;
+mod restore;
 mod status;
 mod volume;
 
@@ -39,6 +40,7 @@ async fn run(Args { kubectl, dialog, command }: Args) -> Result<ExitCode> {
         Command::Status(name) => status::print(&find(&name).await?).await?,
         Command::Connect(options) => return connect::run(&find(&options.name).await?, &options).await,
         Command::Backup(name) => requests::backup(&find(&name).await?, &dialog).await?,
+        Command::Restore(options) => restore::run(&find(&options.name).await?, &options, &dialog).await?,
         Command::Restart(name) => requests::restart(&find(&name).await?, &dialog).await?,
         Command::Promote { pod, accept_loss } => promote::run(&kubectl, &dialog, &pod, accept_loss).await?,
         Command::ReplaceVolume { pod, accept_loss } => {

@@ -128,10 +128,29 @@ impl Resource {
 
     /// None if it was deleted.
     pub(crate) async fn reload(&self) -> Result<Option<Self>> {
-        let object: Option<Value> =
-            self.kubectl.json(&["get", &self.kind.path(self.name()), "--ignore-not-found"]).await?;
+        let object: Option<Value> = self.kubectl.json(&["get", &self.path(), "--ignore-not-found"]).await?;
         let current = object.map(|object| Self::read(&self.kubectl, self.kind, object)).transpose()?;
         Ok(current.filter(|current| current.metadata.uid == self.metadata.uid))
+    }
+
+    /// Whether there is a resource of this kind and name.
+    pub(crate) async fn exists(&self) -> Result<bool> {
+        let found: Option<Value> = self.kubectl.json(&["get", &self.path(), "--ignore-not-found"]).await?;
+        Ok(found.is_some())
+    }
+
+    /// Fails if it exists. Returns it as it was stored.
+    pub(crate) async fn create(&self) -> Result<Self> {
+        let manifest = tempfile::NamedTempFile::new()?;
+        serde_json::to_writer(manifest.as_file(), &self.object)?;
+
+        let file = format!("--filename={}", manifest.path().display());
+        Self::read(&self.kubectl, self.kind, self.kubectl.json(&["create", &file]).await?)
+    }
+
+    /// `KIND/NAME` for kubectl.
+    pub(crate) fn path(&self) -> String {
+        self.kind.path(self.name())
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -227,7 +246,7 @@ impl Resource {
 
     pub(crate) async fn patch(&self, mut patch: Value) -> Result<()> {
         patch["metadata"]["uid"] = json!(self.metadata.uid);
-        self.kubectl.patch(&self.kind.path(self.name()), &patch).await
+        self.kubectl.patch(&self.path(), &patch).await
     }
 }
 

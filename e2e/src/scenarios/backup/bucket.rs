@@ -38,8 +38,8 @@ impl Bucket {
 
     /// Creates a StorageCluster of one member in a namespace of its own, which the caller clears. `https`: how pods reach it.
     pub async fn beside(stage: &Stage, https: bool) -> Result<(Self, Cluster)> {
-        let (name, scenario) = ("backups", format!("{}-bucket", stage.namespace.trim_start_matches("e2e-")));
-        let own = Stage::create(stage.client.clone(), &scenario, stage.images.clone()).await?;
+        let name = "backups";
+        let own = sibling(stage, "bucket").await?;
         let spec = json!({
             "replicas": 1, "storage": {"size": "2Gi"},
             "s3": {"buckets": [{"name": name}], "keys": [{"name": "app"}]},
@@ -79,6 +79,13 @@ impl Bucket {
     /// Writes the Secret that [`Self::s3`] names.
     pub async fn publish(&self, stage: &Stage) -> Result<()> {
         self.publish_with(stage, &self.key.secret_access_key).await
+    }
+
+    /// Creates a namespace for restored copies, with the Secret. The caller clears it.
+    pub(super) async fn other_namespace(&self, stage: &Stage) -> Result<Stage> {
+        let other = sibling(stage, "copy").await?;
+        self.publish(&other).await?;
+        Ok(other)
     }
 
     pub(super) async fn publish_with(&self, stage: &Stage, secret_access_key: &str) -> Result<()> {
@@ -135,4 +142,10 @@ impl Bucket {
         ensure!(status.is_success(), "{target} returned {status}: {}", String::from_utf8_lossy(&content));
         Ok(content.to_vec())
     }
+}
+
+/// A further namespace of the same scenario.
+async fn sibling(stage: &Stage, suffix: &str) -> Result<Stage> {
+    let scenario = format!("{}-{suffix}", stage.namespace.trim_start_matches("e2e-"));
+    Stage::create(stage.client.clone(), &scenario, stage.images.clone()).await
 }

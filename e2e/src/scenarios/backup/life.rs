@@ -13,6 +13,8 @@ use super::steps::{self, BACKUP_DEADLINE, backups};
 use super::{Bucket, NAME, SOON, Saved, spec, with};
 use crate::faults::target::Target;
 use crate::faults::{Fault, operator, process};
+use crate::kubectl::Kubectl;
+use crate::paths::Paths;
 use crate::stage::Stage;
 use crate::storage_cluster;
 use crate::subject::{Kind, Subject, is};
@@ -22,7 +24,8 @@ use crate::wait::until;
 const REPLICAS: u16 = 3;
 /// Before each of two backups.
 const MEBIBYTES: usize = 8;
-const KEEP: usize = 2;
+/// With `keep: 1`: the first backup, which stands for the scheduled one, and the newest.
+const KEPT: usize = 2;
 /// Three of these scenarios may share the machine.
 const READY_DEADLINE: Duration = Duration::from_mins(6);
 /// Lets the members learn of the chosen backup, and ask the bucket for it.
@@ -48,7 +51,9 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
     let (bucket, server) = Bucket::beside(&stage, S::HTTPS).await?;
     let life = Life { stage, bucket, server, kills_operator };
     let Life { stage, bucket, server, .. } = &life;
-    let backup = json!({"s3": bucket.s3(), "schedule": "@monthly", "keep": KEEP});
+    // No scheduled time falls into the scenario.
+    let day = (jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now()).day() + 13) % 28 + 1;
+    let backup = json!({"s3": bucket.s3(), "schedule": format!("0 0 {day} * *"), "keep": 1});
     let (spec, mut saved) = (with(&spec::<S>(REPLICAS, 2 * MEBIBYTES), "backup", backup), S::default());
 
     bucket.publish_with(stage, "wrong").await?;
@@ -67,7 +72,8 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
     cluster.tells(Told::Event("BackedUp"), &[&second.name]).await?;
 
     let third = step("interrupted backup repeated", life.interrupt_backup::<S>(&cluster)).await?;
-    step("old backup removed", life.is_removed(&cluster, &first.name)).await?;
+    step("old backup removed", life.is_removed(&cluster, &second.name)).await?;
+    ensure!(bucket.has_manifest(&first.name).await?, "manual backups have replaced {}", first.name);
     step("verified", steps::verified(&cluster)).await?;
     steps::metrics(&cluster, true, Some(&third)).await?;
     let last = if S::Kind::title() == "ShardedDatabase" {
@@ -77,6 +83,7 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
     };
 
     let time = step("written after the backup", saved.write_late(&cluster)).await?;
+    step("copied", life.copy(&cluster, &saved, time.as_deref())).await?;
     let (secret, key) = S::CREDENTIAL;
     let old = cluster.secret_value(secret, key).await?;
     step("deleted", steps::lose(&cluster)).await?;
@@ -156,7 +163,7 @@ impl Life {
         until(&format!("{backup} to be removed"), SOON, async || {
             let listed = backups(&cluster.status().await?)?.backups;
             ensure!(
-                listed.len() == KEEP && listed.iter().all(|it| it.name != backup),
+                listed.len() == KEPT && listed.iter().all(|it| it.name != backup),
                 "{listed:?} are listed"
             );
             for kept in listed {
@@ -167,6 +174,21 @@ impl Life {
             Ok(())
         })
         .await
+    }
+
+    /// Restores with the plugin into another namespace, while the source runs.
+    async fn copy<S: Saved>(&self, source: &Subject<S::Kind>, saved: &S, time: Option<&str>) -> Result<()> {
+        let staging = self.bucket.other_namespace(&self.stage).await?;
+        let kubectl = Kubectl::for_stage(&Paths::find()?, &self.stage).await?;
+        let (kind, namespace) = (S::Kind::title(), &staging.namespace);
+        let time = time.map(|time| format!("--time {time}")).unwrap_or_default();
+        let restore = format!("kubectl quartet restore {kind}/{NAME} --to {namespace}/{NAME} {time}");
+        println!("    {}", kubectl.shell(&restore).await?.trim());
+
+        let mut copy = source.clone();
+        copy.stage = staging;
+        saved.check(&copy).await?;
+        copy.stage.clear().await
     }
 
     async fn interrupt_restore<S: Saved>(

@@ -46,7 +46,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "backup-standby" = standby::run, on_kind, within_mins(20):
         "a standby follows through a failover and a kill; without source and bucket it is promoted, and the balances add up";
     "backup-to-a-time" = to_a_time::run, server(POSTGRES_17), on_kind, within_mins(20), no_faults:
-        "with the manual's manifests and commands, an application gets its dropped table back";
+        "with the manual's commands: a restore to the exact time, one table for the source, and a copy for staging";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };

@@ -1,9 +1,11 @@
-//! Follows the manual: runs PostgreSQL for production, connects an application, restores to a time and switches over.
+//! Follows the manual: runs PostgreSQL for production, connects an application, restores to a time, gets one table back,
+//! makes a copy for staging, and switches over.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
+use quartet_test_support::installed;
 use serde_json::{Value, json};
 
 use super::steps::BACKUP_DEADLINE;
@@ -18,6 +20,8 @@ use crate::wait::until;
 const OVERVIEW: &str = "docs/sharded-database.md";
 const BACKUPS: &str = "docs/backups.md";
 const ROWS: &str = "SELECT string_agg(id::text, $$,$$ ORDER BY id) FROM orders";
+/// The time in the examples of the page.
+const EXAMPLE_TIME: &str = "2027-01-31T14:05:00Z";
 /// A restore point is made about once a minute.
 const POINT_DEADLINE: Duration = Duration::from_mins(3);
 
@@ -27,7 +31,7 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
     let (bucket, server) = Bucket::beside(&stage, false).await?;
     bucket.publish(&stage).await?;
     let kubectl = Kubectl::for_stage(&paths, &stage).await?;
-    let reader = Reader { paths, kubectl, folder: tempfile::tempdir()? };
+    let mut reader = Reader { paths, kubectl, folder: tempfile::tempdir()?, own_values: Vec::new() };
 
     let mut manifest = reader.yaml(OVERVIEW, "Save it as `store.yaml`")?;
     manifest["spec"]["backup"]["s3"] = bucket.s3();
@@ -40,33 +44,42 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
 
     stage.apply(&reader.application().await?.to_string()).await?;
     until("the application to connect", SOON, async || reader.query("SELECT 1").await).await?;
-    reader.query("CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES").await?;
+    reader.query("CREATE TABLE orders (id serial PRIMARY KEY)").await?;
     reader.wait_for_point().await?;
+    reader.query("INSERT INTO orders DEFAULT VALUES").await?;
     let time = Timestamp::now();
+    reader.query("INSERT INTO orders DEFAULT VALUES").await?;
     reader.query("DROP TABLE orders").await?;
     let folder = reader.wait_for_point().await?;
+    reader.try_too_early(manifest, &bucket, &folder).await?;
 
-    let changes = reader.yaml(BACKUPS, "2. Copy the whole manifest")?;
-    let mut restore = changes["spec"]["restore"].clone();
-    restore["s3"] = bucket.s3();
-    restore["backup"] = json!(folder);
-    manifest["metadata"] = changes["metadata"].clone();
-    manifest["spec"]["restore"] = restore;
-    reader.try_too_early(manifest.clone()).await?;
+    let drops = reader.follow(BACKUPS, "1. Find out when").await?;
+    ensure!(drops.matches("dropped table").count() == 1 && drops.contains("orders"), "the log has {drops:?}");
+    reader.own_values.push((EXAMPLE_TIME, time.to_string()));
+    let printed = reader.follow(BACKUPS, "2. Restore the database").await?;
+    println!("{printed}");
 
-    manifest["spec"]["restore"]["time"] = json!(time.to_string());
-    reader.save("restored.yaml", &manifest)?;
-    reader.follow(BACKUPS, "3. Create it").await?;
+    reader.get_table_back().await?;
+    let rows = reader.query(ROWS).await?;
+    ensure!(rows.trim() == "1", "the table that was loaded into the source has the rows {rows}");
+    reader.query("INSERT INTO orders DEFAULT VALUES").await?;
 
-    reader.follow(BACKUPS, "4. Switch the application over").await?;
+    let staging = bucket.other_namespace(&stage).await?;
+    reader.own_values.push(("staging/", format!("{}/", staging.namespace)));
+    reader.follow(BACKUPS, "### Make a copy for staging").await?;
+    staging.clear().await?;
+
+    reader.follow(BACKUPS, "3. Switch the application over").await?;
     let rows = until("the application to find its table", SOON, async || reader.query(ROWS).await).await?;
     ensure!(rows.trim() == "1", "the restored table has the rows {rows}");
 
+    let patch = printed.lines().find(|line| line.trim().starts_with("kubectl patch"));
+    reader.kubectl.shell(patch.context("the plugin has not said how to turn on backups")?).await?;
     until("a verified backup", BACKUP_DEADLINE, async || {
-        Ok(reader.follow(BACKUPS, "5. Wait until").await?.trim().parse::<Timestamp>()?)
+        Ok(reader.follow(BACKUPS, "4. Turn on the backups").await?.trim().parse::<Timestamp>()?)
     })
     .await?;
-    reader.follow(BACKUPS, "6. Delete").await?;
+    reader.follow(BACKUPS, "5. Delete").await?;
     let claims = reader.kubectl.shell("kubectl get pvc -o name").await?;
     ensure!(!claims.contains("data-store-"), "these claims are left: {claims}");
     reader.query("INSERT INTO orders DEFAULT VALUES").await?;
@@ -78,6 +91,8 @@ struct Reader {
     paths: Paths,
     kubectl: Kubectl,
     folder: tempfile::TempDir,
+    /// The words of the examples that this person replaces.
+    own_values: Vec<(&'static str, String)>,
 }
 
 impl Reader {
@@ -89,16 +104,42 @@ impl Reader {
         Ok(std::fs::write(self.folder.path().join(file), manifest.to_string())?)
     }
 
-    /// Runs the commands after these words, without the output that the page shows.
-    async fn follow(&self, page: &str, words: &str) -> Result<String> {
+    /// The commands after these words, without the output that the page shows.
+    fn commands(&self, page: &str, words: &str) -> Result<String> {
         let block = manual::block_after(&self.paths, page, words)?;
         let lines = block.lines().map(|line| line.trim_start_matches([' ', '$']));
-        let commands: Vec<_> = lines.filter(|line| line.starts_with("kubectl ")).collect();
+        let commands: Vec<_> =
+            lines.filter(|line| line.starts_with("kubectl ") || line.starts_with("pg_dump ")).collect();
         ensure!(!commands.is_empty(), "{page} has no commands after {words:?}");
+        Ok(self
+            .own_values
+            .iter()
+            .fold(commands.join("\n"), |text, (example, own)| text.replace(example, own)))
+    }
 
+    /// Returns all that the commands print.
+    async fn shell(&self, commands: &str) -> Result<String> {
         let editor = "export KUBE_EDITOR='sed -i s/store-app/restored-app/g'";
         let folder = self.folder.path().display();
-        self.kubectl.shell(&format!("{editor}\ncd '{folder}'\n{}", commands.join("\n"))).await
+        self.kubectl.shell(&format!("{editor}\ncd '{folder}'\nexec 2>&1\n{commands}")).await
+    }
+
+    async fn follow(&self, page: &str, words: &str) -> Result<String> {
+        self.shell(&self.commands(page, words)?).await
+    }
+
+    /// The first terminal of the page is a background job.
+    async fn get_table_back(&self) -> Result<()> {
+        let programs = tokio::task::spawn_blocking(|| installed::postgres("17.10")).await?;
+        let forward = self.commands(BACKUPS, "2. Forward a port")?;
+        let dump = self.commands(BACKUPS, "3. In a second terminal")?;
+        self.shell(&format!(
+            "{forward} > settings &\nuntil grep -qs '^# psql' settings; do kill -0 $!; sleep 0.1; done\n\
+             . ./settings\nPATH='{}':$PATH\n{dump}",
+            programs.display()
+        ))
+        .await
+        .map(drop)
     }
 
     /// The Deployment of the page, with an image that has `psql`.
@@ -126,26 +167,38 @@ impl Reader {
         Ok(self.kubectl.run().args(["exec", "deployment/orders", "--"]).args(psql).text().await?)
     }
 
-    /// `Ready` names the mistake, and nothing that only follows from it.
-    async fn try_too_early(&self, mut manifest: Value) -> Result<()> {
-        manifest["spec"]["restore"]["time"] = json!("2020-01-01T00:00:00+01:00");
+    /// The plugin creates nothing. With a manifest, `Ready` names the mistake, and nothing that only follows from it.
+    async fn try_too_early(&self, mut manifest: Value, bucket: &Bucket, folder: &str) -> Result<()> {
+        let early = "2020-01-01T00:00:00+01:00";
+        let refusal =
+            self.shell(&format!("! kubectl quartet restore sharded/store --to early --time {early}")).await?;
+        ensure!(refusal.contains("only to times from"), "{refusal}");
+        self.shell("! kubectl get shardeddatabase/early").await?;
+
+        let mut restore = self.yaml(BACKUPS, "### Restore with a manifest")?["spec"]["restore"].take();
+        restore["s3"] = bucket.s3();
+        restore["backup"] = json!(folder);
+        restore["time"] = json!(early);
+        manifest["metadata"]["name"] = json!("early");
+        manifest["spec"]["restore"] = restore;
         self.save("early.yaml", &manifest)?;
         self.kubectl.run().args(["apply", "-f", "early.yaml"]).dir(self.folder.path()).text().await?;
 
-        let read = r#"kubectl get shardeddatabase/restored -o jsonpath='{.status.conditions[?(@.type=="Ready")].message}'"#;
+        let read = r#"kubectl get shardeddatabase/early -o jsonpath='{.status.conditions[?(@.type=="Ready")].message}'"#;
         until("the refusal", SOON, async || {
             let message = self.kubectl.shell(read).await?;
-            ensure!(message.contains("time must be after") && !message.contains("restored-"), "{message}");
+            ensure!(message.contains("time must be after") && !message.contains("early-"), "{message}");
             Ok(())
         })
-        .await
+        .await?;
+        self.shell("kubectl delete shardeddatabase/early").await.map(drop)
     }
 
     /// Waits until the present can be restored. Returns the database's folder in the bucket.
     async fn wait_for_point(&self) -> Result<String> {
         let now = Timestamp::now();
         until("a restore point", POINT_DEADLINE, async || {
-            let printed = self.follow(BACKUPS, "1. Read the period").await?;
+            let printed = self.follow(BACKUPS, "To read the period").await?;
             let [_earliest, latest, backup] = printed.split_whitespace().collect::<Vec<_>>()[..] else {
                 bail!("the command printed {printed:?}");
             };
