@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use fantoccini::elements::Element;
-use fantoccini::wd::Capabilities;
+use fantoccini::wd::{Capabilities, WindowHandle};
 use fantoccini::{Client, ClientBuilder, Locator};
 use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
@@ -81,18 +81,61 @@ impl Browser {
             builder.connect(&self.url).await.context("open a window")
         })
         .await?;
-        Ok(Window { client, screenshots: self.screenshots.clone() })
+        Ok(Window { client, driver_url: self.url.clone(), screenshots: self.screenshots.clone() })
     }
 }
 
 pub struct Window {
     client: Client,
+    driver_url: String,
     screenshots: PathBuf,
 }
 
 impl Window {
     pub async fn open(&self, url: &str) -> Result<()> {
         self.client.goto(url).await.with_context(|| format!("open {url}"))
+    }
+
+    /// Continues in a new tab, which has the same cookies. Returns the tab that was in use.
+    pub async fn open_tab(&self, url: &str) -> Result<WindowHandle> {
+        let before = self.client.window().await?;
+        let tab = self.client.new_window(true).await?;
+        self.client.switch_to_window(tab.handle).await?;
+        self.open(url).await?;
+        Ok(before)
+    }
+
+    /// Closes the tab that is in use, and continues in another.
+    pub async fn return_to(&self, tab: WindowHandle) -> Result<()> {
+        self.client.close_window().await?;
+        Ok(self.client.switch_to_window(tab).await?)
+    }
+
+    pub async fn cookie(&self, name: &str) -> Result<String> {
+        Ok(self.client.get_named_cookie(name).await?.value().to_owned())
+    }
+
+    /// Drags a file or folder onto the element.
+    pub async fn drop_path(&self, css: &str, path: &Path) -> Result<()> {
+        let center = format!(
+            "const target = document.querySelector({});
+             target.scrollIntoView({{block: 'center'}});
+             const {{x, y, width, height}} = target.getBoundingClientRect();
+             return [x + width / 2, y + height / 2]",
+            json!(css)
+        );
+        let center = self.run(&center).await?;
+
+        // WebDriver itself cannot drag files.
+        let session = self.client.session_id().await?.context("the window is closed")?;
+        let url = format!("{}/session/{session}/goog/cdp/execute", self.driver_url);
+        for step in ["dragEnter", "dragOver", "drop"] {
+            let data = json!({"items": [], "files": [path], "dragOperationsMask": 1});
+            let event = json!({"type": step, "x": center[0], "y": center[1], "data": data});
+            let command = json!({"cmd": "Input.dispatchDragEvent", "params": event});
+            quartet_client::http().build()?.post(&url).json(&command).send().await?.error_for_status()?;
+        }
+        Ok(())
     }
 
     /// Waits for it, because a click can return before the next page has loaded.

@@ -1,7 +1,12 @@
 //! Tests the web console of `quartet-node dev` in a real browser: every page and its buttons.
 
+mod actions;
 mod connection;
 mod failover;
+mod moves;
+mod queries;
+pub mod sessions;
+mod uploads;
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +17,8 @@ use futures::future::try_join_all;
 use quartet_client::lock::{Acquire, Mode};
 use quartet_client::queue::Publish;
 use quartet_client::signature::{ALGORITHM, sign_text};
-use quartet_client::storage::s3::S3Key;
 use quartet_client::{StorageClient, SyncClient};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::browser::{Browser, SHOW_DEADLINE, Window};
@@ -27,37 +32,88 @@ const SYNC: &str = "http://127.0.0.1:18101";
 const STORAGE: &str = "http://127.0.0.1:18001";
 const S3: &str = "127.0.0.1:19001";
 const ARGUMENTS: &str = "--console 127.0.0.1:18080 --http-base 18101 --storage-base 18001 --s3-base 19001 --database 127.0.0.1:15400";
+/// Only the least that `dev` can start.
+const FEW_MEMBERS: &str = "--members 1 --http-base 18101 --redis-base 0 --storage-base 0";
 const UP_WITHIN: Duration = Duration::from_mins(2);
 /// If a page does not escape this text, it shows an image and changes its title.
 pub const HOSTILE: &str = "<img src=x onerror=document.title='taken'>";
-const LOCKS: usize = 1000;
+/// More than a member lists in one answer.
+const LOCKS: usize = 1100;
 
 pub async fn check(paths: &Paths, profile: &str) -> Result<()> {
-    let data = tempfile::tempdir()?;
-    let arguments = format!("{ARGUMENTS} --data {}", data.path().display());
-    with_dev(paths, profile, "console", &arguments, pages(paths, data.path())).await
+    Browser::during(paths, async |browser| {
+        let window = browser.window().await?;
+        let data = tempfile::tempdir()?;
+        let arguments = format!("{ARGUMENTS} --data {}", data.path().display());
+        with_dev(paths, profile, "console", &arguments, Box::pin(pages(&window, paths, data.path()))).await?;
+
+        Box::pin(sessions::check(&window, paths, profile)).await.context("sessions")?;
+        Box::pin(queries::check(&window, paths, profile)).await.context("a busy database")?;
+        Box::pin(moves::check(&window, paths, profile)).await.context("a move")
+    })
+    .await
 }
 
-async fn pages(paths: &Paths, data: &Path) -> Result<()> {
+async fn all_ready(count: usize) -> Result<()> {
     let http = quartet_client::http().build()?;
     until("all resources to be ready", UP_WITHIN, async || {
         let fleet: Value = http.get(format!("{CONSOLE}/api")).send().await?.json().await?;
         let resources = fleet["resources"].as_array().context("no resources")?;
-        ensure!(resources.len() == 3 && resources.iter().all(|it| it["ready"] == true), "{fleet}");
+        ensure!(resources.len() == count && resources.iter().all(|it| it["ready"] == true), "{fleet}");
         Ok(())
     })
-    .await?;
-    Browser::during(paths, async |browser| {
-        let window = browser.window().await?;
-        unknown_pages(&window).await.context("unknown pages")?;
-        overview(&window).await.context("overview")?;
-        sync(&window).await.context("SyncCluster")?;
-        connection::check(&window).await.context("a lost connection")?;
-        storage(&window, paths).await.context("StorageCluster")?;
-        sharded(&window).await.context("ShardedDatabase")?;
-        failover::check(&window, data).await.context("a failover")
-    })
     .await
+}
+
+/// Runs `dev` with a database of two shards, unless `changes` to its spec say otherwise, and opens its page.
+async fn with_database(
+    window: &Window,
+    (paths, profile): (&Paths, &str),
+    data: &Path,
+    changes: Value,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let mut spec = json!({
+        "shards": 2,
+        "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigserial PRIMARY KEY, value text)"}],
+        "sharding": [{"table": "data", "column": "id", "hash": {}}],
+        "users": [{"name": "app", "database": "app"}],
+    });
+    for (field, value) in changes.as_object().into_iter().flatten() {
+        spec[field] = value.clone();
+    }
+    let file = data.join("spec.json");
+    std::fs::write(
+        &file,
+        json!({"kind": "ShardedDatabase", "metadata": {"name": "store"}, "spec": spec}).to_string(),
+    )?;
+
+    let arguments = format!(
+        "{FEW_MEMBERS} --console 127.0.0.1:18080 --database 127.0.0.1:15400 --database-spec {} --data {}",
+        file.display(),
+        data.display()
+    );
+    let work = async {
+        all_ready(2).await?;
+        window.open(&format!("{CONSOLE}/sharded/default/store")).await?;
+        window.shows("#tables", "public.data").await?;
+        work.await
+    };
+    with_dev(paths, profile, "console", &arguments, Box::pin(work)).await
+}
+
+async fn pages(window: &Window, paths: &Paths, data: &Path) -> Result<()> {
+    all_ready(3).await?;
+    unknown_pages(window).await.context("unknown pages")?;
+    overview(window).await.context("overview")?;
+    sync(window).await.context("SyncCluster")?;
+    actions::check(window).await.context("the forms of a SyncCluster")?;
+    connection::check(window).await.context("a lost connection")?;
+    storage(window, paths).await.context("StorageCluster")?;
+    uploads::check(window).await.context("uploads")?;
+    sharded(window).await.context("ShardedDatabase")?;
+    failover::check(window, data).await.context("a failover")?;
+    failover::crashes(window, data).await.context("crashes")
 }
 
 /// People get a page that leads back to the overview, programs get JSON.
@@ -97,6 +153,11 @@ fn form(operation: &str, part: &str) -> String {
     format!("form[data-api$='/{operation}'] {part}")
 }
 
+async fn open_all_forms(window: &Window) -> Result<()> {
+    let open = "document.querySelectorAll('details').forEach((it) => { it.removeAttribute('name'); it.open = true; })";
+    window.run(open).await.map(drop)
+}
+
 async fn sync(window: &Window) -> Result<()> {
     window.click("a[href='/sync/default/sync']").await?;
     begins_with_health(window, SYNC).await?;
@@ -112,7 +173,7 @@ async fn sync(window: &Window) -> Result<()> {
     window.shows("#locks", HOSTILE).await?;
     is_escaped(window).await?;
     // The other forms now contain the resource, the owner and the fencing token.
-    window.run("document.querySelectorAll('details').forEach((it) => { it.removeAttribute('name'); it.open = true; })").await?;
+    open_all_forms(window).await?;
     window.click(&form("lock/release", "button")).await?;
     window.shows(&form("lock/release", "output"), "\"released\": true").await?;
     window.shows_no_more("#locks", HOSTILE).await?;
@@ -191,14 +252,17 @@ async fn many_locks(window: &Window) -> Result<()> {
     for queue in ["jobs", HOSTILE] {
         client.publish(&Publish::one(queue, "hello")).await?;
     }
-    window.shows("#live", "100 of 1,000 locks").await?;
+    window.shows("#live", "100 of 1,100 locks").await?;
     window.shows("#queues", HOSTILE).await?;
     is_escaped(window).await?;
     long_table_has_a_hint(window).await?;
     window.screenshot("synccluster").await?;
-    window.fill(".filter input", "0999").await?;
-    window.shows("#locks", "orders/0999").await?;
-    window.shows_no_more("#locks", "orders/0001").await
+    window.fill(".filter input", "1099").await?;
+    window.shows("#locks", "orders/1099").await?;
+    window.shows_no_more("#locks", "orders/0001").await?;
+    window.shows("#queues", "No queues with messages match").await?;
+    window.fill(".filter input", "nothing").await?;
+    window.shows("#locks", "No locks match").await
 }
 
 /// The lower edge of the table shows a hint, until the last row is in sight.
@@ -250,14 +314,7 @@ async fn storage(window: &Window, paths: &Paths) -> Result<()> {
 
 /// An upload goes into the open bucket, and asks before it replaces an object.
 async fn bucket(window: &Window, file: &Path) -> Result<()> {
-    let key: S3Key =
-        serde_json::from_value(json!({"accessKeyId": "quartet", "secretAccessKey": "quartet-dev"}))?;
-    let mut create =
-        quartet_client::http().build()?.put(format!("http://{S3}/reports")).header("content-length", 0);
-    for (name, value) in key.sign("PUT", S3, "/reports", "UNSIGNED-PAYLOAD", jiff::Timestamp::now()) {
-        create = create.header(name, value);
-    }
-    create.send().await?.error_for_status()?;
+    uploads::s3(Method::PUT, "/reports").await?;
     window.open(&format!("{CONSOLE}/storage/default/files?bucket=reports")).await?;
     window.choose_file("#upload input", file).await?;
     window.shows("#objects", "report.txt").await?;
@@ -368,11 +425,17 @@ async fn sharded(window: &Window) -> Result<()> {
     window.screenshot("shardeddatabase").await
 }
 
-/// A transaction is listed while it is open.
-async fn running_query(window: &Window) -> Result<()> {
+/// A client of the database.
+async fn application() -> Result<tokio_postgres::Client> {
     let uri = "postgresql://app:app@127.0.0.1:15400/app";
     let (client, connection) = tokio_postgres::connect(uri, tokio_postgres::NoTls).await?;
     tokio::spawn(connection);
+    Ok(client)
+}
+
+/// A transaction is listed while it is open.
+async fn running_query(window: &Window) -> Result<()> {
+    let client = application().await?;
     client.batch_execute("BEGIN").await?;
     client.batch_execute(&format!("DELETE FROM data WHERE id = 7 AND value = $${HOSTILE}$$")).await?;
     window.shows("#queries", "idle in transaction").await?;

@@ -7,49 +7,57 @@ const lost = document.getElementById("lost");
 
 // ---- Live updates ----
 
-// The console sends an event at least every three seconds. A connection that hangs causes no error, only silence.
+const EVERY_MS = 1000;
+// The console answers at once, even if members are slow. A connection that hangs causes no error, only silence.
 const SILENCE_MS = 10000;
-const RETRY_MS = 3000;
 
-let events;
-let retry;
-let silence;
+let latest;
+let timer;
 // The last time at which the content was known to be current.
 let currentAt = new Date();
 
-function follow() {
-  events?.close();
-  clearTimeout(retry);
-  events = new EventSource(live.dataset.live + location.search);
-  events.addEventListener("content", (event) => {
-    const next = document.createElement("div");
-    next.innerHTML = event.data;
-    labelCells(next);
-    update(live, next);
-    showState("live", "live");
-    heard();
-  });
-  // After a loss, only new content makes the page live again.
-  events.addEventListener("alive", heard);
-  events.onerror = () => {
-    showLoss();
-    // The browser does not reconnect after an error response, for example because the session has expired.
-    if (events.readyState === EventSource.CLOSED) retry = setTimeout(follow, RETRY_MS);
-  };
-}
-
-function heard() {
-  if (link.dataset.state === "live") currentAt = new Date();
-  watchForSilence();
-}
-
-function watchForSilence() {
+// `fresh`: the page has just changed something, so the console asks the members again.
+async function poll(fresh) {
+  clearTimeout(timer);
+  latest?.abort();
+  const own = (latest = new AbortController());
+  const silence = setTimeout(() => own.abort(), SILENCE_MS);
+  const query = new URLSearchParams(location.search);
+  query.set("fresh", fresh);
+  let status;
+  let content;
+  try {
+    const answer = await fetch(`${live.dataset.live}?${query}`, { signal: own.signal });
+    status = answer.status;
+    if (answer.ok) content = await answer.text();
+  } catch { /* shown as a loss */ }
   clearTimeout(silence);
-  silence = setTimeout(() => {
-    showLoss();
-    follow();
-    watchForSilence();
-  }, SILENCE_MS);
+  if (own !== latest) return;
+
+  if (status === 401) return leave();
+  timer = setTimeout(poll, EVERY_MS, false);
+  if (content === undefined) showLoss();
+  else show(content);
+}
+
+function refresh() {
+  poll(true);
+}
+
+function show(content) {
+  const next = document.createElement("div");
+  next.innerHTML = content;
+  labelCells(next);
+  update(live, next);
+  currentAt = new Date();
+  showState("live", "live");
+}
+
+// The session has ended. The console answers the reload with the login, which leads back to this page.
+function leave() {
+  live.replaceChildren();
+  showState("lost", "logged out");
+  location.reload();
 }
 
 function showLoss() {
@@ -104,6 +112,8 @@ function change(was, node) {
     if (was.data !== node.data) was.data = node.data;
     return;
   }
+  // A button whose request is running.
+  if (was.disabled) return;
   for (const { name } of [...was.attributes]) if (!node.hasAttribute(name)) was.removeAttribute(name);
   for (const { name, value } of node.attributes) if (was.getAttribute(name) !== value) was.setAttribute(name, value);
   update(was, node);
@@ -111,10 +121,9 @@ function change(was, node) {
 
 if (live) {
   labelCells(live);
-  follow();
-  watchForSilence();
-  // Reconnect when the page comes back from the browser's cache.
-  addEventListener("pageshow", (event) => event.persisted && follow());
+  poll(false);
+  // Browsers delay the timers of hidden pages by up to a minute.
+  document.addEventListener("visibilitychange", () => document.hidden || poll(false));
 }
 
 // ---- Search ----
@@ -127,7 +136,7 @@ filter?.addEventListener("input", () => { clearTimeout(typing); typing = setTime
 function search() {
   const fields = ["bucket", "folder", "database", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
   history.replaceState(null, "", fields.length ? "?" + new URLSearchParams(fields) : location.pathname);
-  follow();
+  refresh();
 }
 
 // ---- Requests ----
@@ -147,11 +156,16 @@ async function send(method, url, body) {
   const text = await answer.text();
   let json;
   try { json = JSON.parse(text); } catch { /* not JSON */ }
-  return { ok: answer.ok, json, text: json?.error?.message ?? (json ? JSON.stringify(json, null, 1) : text) };
+  return { ok: answer.ok, json, text: json?.error ? refusal(json) : json ? JSON.stringify(json, null, 1) : text };
+}
+
+function refusal({ error, holders, cycle }) {
+  const owners = holders?.map((holder) => holder.owner) ?? cycle;
+  return owners?.length ? `${error.message} (${owners.join(", ")})` : error.message;
 }
 
 function say(output, { ok, text }) {
-  output.classList.toggle("bad", !ok);
+  output.className = ok ? "" : "bad";
   output.textContent = text || "Done.";
 }
 
@@ -196,44 +210,54 @@ document.querySelectorAll("form.request").forEach((form) => {
     const question = form.dataset.confirm?.replace(/\{(\w+)\}/g, (_, name) => JSON.stringify(form.elements[name].value));
     if (question && !confirm(question)) return;
     const { method, url, body } = request(form, form.dataset.api);
-    const answer = await busy(event.submitter, () => send(method, url, body));
+    const answer = await busy(event.submitter, form.querySelector("output"), () => send(method, url, body));
     if (answer.json?.instance) answer.text = `Row ${answer.json.id} was written to ${answer.json.instance}.`;
     say(form.querySelector("output"), answer);
     if (answer.ok && method === "POST") pass(form, { ...body, ...answer.json, ...answer.json?.messages?.[0] });
+    if (method !== "GET") refresh();
   });
 });
 
 // Copies values that the next request needs, such as a lock's name and its token, into the other forms.
 function pass(from, known) {
-  for (const name of ["resource", "owner", "fencing_token", "queue", "key", "msg_id", "receipt"]) {
-    if (known[name] === undefined) continue;
-    for (const form of document.querySelectorAll("form.request")) {
-      const field = form.elements[name];
-      if (!field || form === from) continue;
-      field.value = known[name];
-      showCurl(form);
+  for (const form of document.querySelectorAll("form.request")) {
+    // A token or receipt is valid only with the lock or message that it came with.
+    const lacksProof = ["fencing_token", "receipt"].some((name) => form.elements[name] && known[name] === undefined);
+    if (form === from || lacksProof) continue;
+    for (const name of ["resource", "owner", "fencing_token", "queue", "key", "msg_id", "receipt"]) {
+      if (form.elements[name] && known[name] !== undefined) form.elements[name].value = known[name];
     }
+    showCurl(form);
   }
 }
 
-async function busy(button, work) {
+async function busy(button, output, work) {
+  if (output) Object.assign(output, { className: "waiting", textContent: "Waiting for the answer…" });
   if (button) button.disabled = true;
   try { return await work(); } finally { if (button) button.disabled = false; }
 }
+
+// A quick request has ended before the second click of a double click.
+document.addEventListener("click", (event) => {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, { capture: true });
 
 // Buttons in the live part.
 document.addEventListener("click", async (event) => {
   const button = event.target.closest("button");
   if (button?.dataset.fill) return fill(button);
-  if (button && "refresh" in button.dataset) return follow();
+  if (button && "refresh" in button.dataset) return refresh();
   if (!button?.dataset.call) return;
   if (button.dataset.confirm && !confirm(button.dataset.confirm)) return;
   const { method, call, result } = button.dataset;
   const output = button.closest("section")?.querySelector("output");
-  const answer = await busy(button, () => send(method, call));
-  if (!answer.ok) alert(answer.text);
-  else if (result) say(output, { ok: !answer.json.failed, text: result.replace(/\{(\w+)\}/g, (_, name) => answer.json[name]) });
-  follow();
+  const answer = await busy(button, output, () => send(method, call));
+  if (answer.ok && result) say(output, { ok: !answer.json.failed, text: result.replace(/\{(\w+)\}/g, (_, name) => answer.json[name]) });
+  else if (output) say(output, answer);
+  else if (!answer.ok) alert(answer.text);
+  refresh();
 });
 
 // ---- Products ----
@@ -260,10 +284,10 @@ product?.addEventListener("submit", async (event) => {
   event.preventDefault();
   const { id, ...body } = typed(product);
   const url = product.dataset.api + (id ? "/" + id : "");
-  const answer = await busy(event.submitter, () => send(id ? "PUT" : "POST", url, body));
+  const answer = await busy(event.submitter, product.querySelector("output"), () => send(id ? "PUT" : "POST", url, body));
   say(product.querySelector("output"), answer.ok ? { ok: true, text: id ? "Saved." : "Added." } : answer);
   if (answer.ok) product.reset();
-  follow();
+  refresh();
 });
 
 // ---- Uploads ----
@@ -277,11 +301,17 @@ if (upload) {
     upload.addEventListener(kind, (event) => { event.preventDefault(); upload.classList.add("over"); });
   }
   for (const kind of ["dragleave", "drop"]) upload.addEventListener(kind, () => upload.classList.remove("over"));
-  upload.addEventListener("drop", (event) => { event.preventDefault(); put([...event.dataTransfer.files]); });
+  upload.addEventListener("drop", (event) => { event.preventDefault(); put([...event.dataTransfer.files], folders(event.dataTransfer)); });
+  addEventListener("beforeunload", (event) => upload.querySelector("progress") && event.preventDefault());
+}
+
+// Browsers list a dropped folder as a file, and then fail to read it.
+function folders({ items }) {
+  return [...items].map((item) => item.webkitGetAsEntry()).filter((entry) => entry?.isDirectory).map((entry) => entry.name);
 }
 
 // One after the other, so that each gets the full bandwidth.
-async function put(files) {
+async function put(files, folderNames = []) {
   const rows = files.map((file) => {
     const row = document.createElement("li");
     const name = document.createElement("span");
@@ -294,28 +324,28 @@ async function put(files) {
     return { file, row, progress };
   });
   for (const { file, row, progress } of rows) {
-    const said = await putOne(file, progress);
-    progress.replaceWith(said);
-    if (said === "stored") setTimeout(() => row.remove(), 5000);
+    const problem = folderNames.includes(file.name) ? "This is a folder. Drop the files in it." : await putOne(file, progress);
+    progress.replaceWith(problem ? `Not stored: ${problem}` : "stored");
+    row.classList.toggle("bad", Boolean(problem));
+    if (!problem) setTimeout(() => row.remove(), 5000);
   }
-  follow();
+  refresh();
 }
 
-// fetch does not report upload progress.
+// Resolves to the problem, if there is one. fetch does not report upload progress.
 function putOne(file, progress, options = {}) {
   return new Promise((done) => {
     const request = new XMLHttpRequest();
     request.open("POST", upload.dataset.upload + "?" + new URLSearchParams({ filename: (upload.dataset.folder ?? "") + file.name, ...options }));
-    request.setRequestHeader("content-type", "application/octet-stream");
     request.upload.onprogress = ({ loaded, total }) => { progress.value = total ? loaded / total : 1; };
     request.onload = () => {
-      if (request.status === 201) return done("stored");
-      let why = "refused";
+      if (request.status === 201) return done();
+      let why = `The answer has the status ${request.status}.`;
       try { why = JSON.parse(request.responseText).error.message; } catch { /* no reason given */ }
       const replace = request.status === 409 && confirm(`${why} Replace it?`);
       done(replace ? putOne(file, progress, { replace }) : why);
     };
-    request.onerror = () => done("the console does not answer");
+    request.onerror = () => done("The file cannot be read, or the console does not answer.");
     request.send(file);
   });
 }

@@ -4,16 +4,14 @@
 //! Requests that change something must come from the console's own pages.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
 
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method};
-use hmac::{Hmac, Mac};
-use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
+use crate::sessions::Sessions;
+
 pub(crate) const COOKIE_NAME: &str = "quartet_console";
-pub(crate) const SESSION: Duration = Duration::from_hours(12);
 
 /// Required authentication.
 #[derive(Clone, Debug)]
@@ -26,7 +24,7 @@ pub enum Login {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Denied {
-    /// The token is missing or has expired.
+    /// The request has no token, and no open session.
     LogIn,
     Refused(&'static str),
 }
@@ -41,6 +39,7 @@ impl Login {
         method: &Method,
         headers: &HeaderMap,
         origins: &[String],
+        sessions: &Sessions,
     ) -> Result<(), Denied> {
         // An unreadable header is not a missing one.
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
@@ -58,25 +57,22 @@ impl Login {
                         .then_some(())
                         .ok_or(Denied::Refused("the token is wrong"));
                 }
-                let cookies = text(COOKIE).unwrap_or_default().split(';');
-                let session = cookies.filter_map(|cookie| cookie.trim().split_once('='));
-                let session = session.filter(|(name, _)| *name == COOKIE_NAME).map(|(_, value)| value).next();
-                session
-                    .is_some_and(|session| is_valid(session, &token, now()))
-                    .then_some(())
-                    .ok_or(Denied::LogIn)
+                if session_id(headers).is_some_and(|id| sessions.is_open(id, &token)) {
+                    Ok(())
+                } else {
+                    Err(Denied::LogIn)
+                }
             }
         }
     }
 
-    /// Creates a session cookie if the token is right.
-    pub(crate) async fn log_in(&self, given: &str) -> Result<String, Denied> {
+    /// Begins a session if the token is right, and returns its ID.
+    pub(crate) async fn log_in(&self, given: &str, sessions: &Sessions) -> Result<String, Denied> {
         let token = self.token().await?;
         if !same(given.trim(), &token) {
             return Err(Denied::Refused("The token is wrong."));
         }
-        let until = (now() + SESSION).as_secs();
-        Ok(format!("{until}.{}", signature(until, &token)))
+        Ok(sessions.begin(&token))
     }
 
     async fn token(&self) -> Result<String, Denied> {
@@ -94,24 +90,16 @@ impl Login {
     }
 }
 
-fn now() -> Duration {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+pub(crate) fn session_id(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get(COOKIE)?.to_str().ok()?.split(';');
+    cookies
+        .filter_map(|cookie| cookie.trim().split_once('='))
+        .find(|(name, _)| *name == COOKIE_NAME)
+        .map(|(_, id)| id)
 }
 
 fn same(one: &str, other: &str) -> bool {
     one.as_bytes().ct_eq(other.as_bytes()).into()
-}
-
-fn signature(until: u64, token: &str) -> String {
-    // Cannot fail: keys can have any length.
-    let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(token.as_bytes()) else { return String::new() };
-    mac.update(format!("console session until {until}").as_bytes());
-    format!("{:x}", mac.finalize().into_bytes())
-}
-
-fn is_valid(session: &str, token: &str, now: Duration) -> bool {
-    let Some((until, signed)) = session.split_once('.') else { return false };
-    until.parse().is_ok_and(|until| until > now.as_secs() && same(signed, &signature(until, token)))
 }
 
 /// Browsers send the origin of a request. Other clients have no cookies that could be abused.
@@ -158,21 +146,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_required_and_sessions_expire() {
+    async fn a_request_needs_the_token_or_a_session() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
         std::fs::write(&file, "\u{feff}s3cret\r\n").unwrap();
         let login = Login::Token(file.clone());
-        let check = async |pairs: &[_]| login.check(&Method::GET, &headers(pairs), &[]).await;
+        let sessions = Sessions::default();
+        let check = async |pairs: &[_]| login.check(&Method::GET, &headers(pairs), &[], &sessions).await;
         assert_eq!(check(&[]).await, Err(Denied::LogIn));
         assert_eq!(check(&[("authorization", "Bearer s3cret")]).await, Ok(()));
         assert!(matches!(check(&[("authorization", "Bearer s3cre")]).await, Err(Denied::Refused(_))));
-        assert!(login.log_in("wrong").await.is_err());
-        let session = login.log_in(" s3cret ").await.unwrap();
+        assert!(login.log_in("wrong", &sessions).await.is_err());
+        let session = login.log_in(" s3cret ", &sessions).await.unwrap();
         let cookie = format!("other=1; {COOKIE_NAME}={session}");
         assert_eq!(check(&[("cookie", &cookie)]).await, Ok(()));
-        assert!(!is_valid(&session, "s3cret", now() + SESSION + Duration::from_secs(1)));
-        assert!(!is_valid(&session.replacen('1', "2", 1), "s3cret", now()));
         std::fs::write(&file, "another").unwrap();
         assert_eq!(check(&[("cookie", &cookie)]).await, Err(Denied::LogIn), "a new token ends all sessions");
     }
@@ -195,7 +182,8 @@ mod tests {
             (vec![("host", "[::1]:8080")], Ok(())),
         ] {
             let origins = ["https://app.example".to_owned()];
-            let found = Login::Loopback.check(&Method::POST, &headers(&pairs), &origins).await;
+            let found =
+                Login::Loopback.check(&Method::POST, &headers(&pairs), &origins, &Sessions::default()).await;
             assert_eq!(found, expected, "{pairs:?}");
         }
     }

@@ -9,12 +9,15 @@ use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use quartet_client::{ClientError, Credentials, ErrorBody};
 use quartet_serve::Refusal;
 use tokio::sync::watch;
 
-use crate::fleet::{Detail, Fleet, Kind, Members, Resource};
+use crate::fleet::{Detail, Fleet, Kind, Member, Members, Resource};
 use crate::galera::Samples;
+use crate::sections::Sections;
 use crate::sync::QueueSamples;
 
 pub(crate) struct Api {
@@ -26,12 +29,16 @@ pub(crate) struct Api {
     pub(crate) write: bool,
     /// True if users can log out.
     pub(crate) has_login: bool,
+    pub(crate) sections: Sections,
     pub(crate) samples: Samples,
     pub(crate) queue_samples: QueueSamples,
 }
 
 /// Timeout of members and servers. Slower ones are shown as unavailable.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// After this time without an answer, the next member is asked too.
+const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(150);
 
 const CLIENTS_MAX: usize = 64;
 
@@ -44,6 +51,7 @@ impl Api {
             secured: Mutex::default(),
             write,
             has_login,
+            sections: Sections::default(),
             samples: Samples::default(),
             queue_samples: QueueSamples::default(),
         }
@@ -67,6 +75,26 @@ impl Api {
         let client = credentials.client(clients)?;
         secured.insert(clients.clone(), (credentials.clone(), client.clone()));
         Ok(client)
+    }
+
+    /// The first member that is ready, and a client for it.
+    pub(crate) async fn ready_member(&self, cluster: &Members) -> Result<(reqwest::Client, Member), Failure> {
+        let http = self.http_of(cluster)?;
+        let mut answers = FuturesUnordered::new();
+        for (position, member) in (0..).zip(&cluster.members) {
+            let request = http.get(format!("{}/readyz", member.url)).timeout(TIMEOUT);
+            answers.push(async move {
+                tokio::time::sleep(NEXT_MEMBER_AFTER * position).await;
+                (member, request.send().await.is_ok_and(|answer| answer.status().is_success()))
+            });
+        }
+
+        while let Some((member, is_ready)) = answers.next().await {
+            if is_ready {
+                return Ok((http, member.clone()));
+            }
+        }
+        Err(Failure::Unavailable("No member is ready to serve.".into()))
     }
 
     pub(crate) fn find(&self, kind: Kind, namespace: &str, name: &str) -> Result<Resource, Failure> {
@@ -101,12 +129,12 @@ impl FromRequestParts<Arc<Api>> for Resource {
     }
 }
 
-/// Extracts the details of a resource of a known kind.
+/// Borrows the details of a resource of a known kind.
 macro_rules! detail {
     ($resource:expr, $kind:ident) => {
-        match $resource.detail {
+        match &$resource.detail {
             $crate::fleet::Detail::$kind(detail) => detail,
-            other => return Err($crate::api::wrong_kind(&other)),
+            other => return Err($crate::api::wrong_kind(other)),
         }
     };
 }

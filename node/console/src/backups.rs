@@ -68,6 +68,7 @@ mod tests {
                 routers,
                 table: None,
                 apply_delay_ms: 0,
+                reads_from_replicas: false,
                 database: None,
             }),
         ]

@@ -257,6 +257,8 @@ pub struct Sharded {
     pub table: Option<Table>,
     /// Delay before replicas apply a row.
     pub apply_delay_ms: u64,
+    /// True with `reads.from: replica`.
+    pub reads_from_replicas: bool,
     #[serde(skip)]
     pub database: Option<Database>,
 }
@@ -275,6 +277,7 @@ pub struct Instance {
     /// `Primary`, `Replica`, … `quartet-node dev` calls a replica `Standby`.
     pub role: String,
     pub received: Option<String>,
+    /// The primary's WAL that it has not applied yet.
     pub lag_bytes: Option<u64>,
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
+use futures::future::join_all;
 use maud::{Markup, html};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
@@ -18,10 +19,10 @@ use serde::Serialize;
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::backups::WithBackups;
 use crate::fleet::{Database, Galera, GaleraMember, Resource};
-use crate::live::Search;
-use crate::page::{self, Frame, TableRow, number, state, table};
+use crate::live::View;
+use crate::page::{Frame, TableRow, number, state, table};
 use crate::statistics::{self, Listed, RunningQuery, TableSize};
-use products::Product;
+use products::SeenProducts;
 
 /// Last known status of each member. The proxies choose the member, so each request can reach another one.
 #[derive(Default)]
@@ -36,33 +37,41 @@ struct Sample {
     seqno: Option<i64>,
     connections: Option<u64>,
     #[serde(skip)]
-    queries: Vec<RunningQuery>,
+    sessions: Vec<RunningQuery>,
 }
 
 /// Older reports are not shown.
-const FRESH: Duration = Duration::from_secs(30);
+const FRESH: Duration = Duration::from_secs(10);
 
 impl Samples {
-    fn add(&self, cluster: &str, member: String, sample: Sample) -> BTreeMap<String, Sample> {
+    fn add(&self, cluster: &str, member: String, sample: Sample) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let members = all.entry(cluster.to_owned()).or_default();
-        members.insert(member, (Instant::now(), sample));
-        members.retain(|_, (at, _)| at.elapsed() < FRESH);
-        members.iter().map(|(name, (_, sample))| (name.clone(), sample.clone())).collect()
+        all.entry(cluster.to_owned()).or_default().insert(member, (Instant::now(), sample));
+    }
+
+    fn of(&self, cluster: &str) -> BTreeMap<String, Sample> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, members| {
+            members.retain(|_, (at, _)| at.elapsed() < FRESH);
+            !members.is_empty()
+        });
+        all.get(cluster)
+            .into_iter()
+            .flatten()
+            .map(|(name, (_, sample))| (name.clone(), sample.clone()))
+            .collect()
     }
 }
 
 /// `GET /api/galera/NAMESPACE/NAME`
 #[derive(Debug, Serialize)]
 struct PageData {
-    /// Member that answered this request.
-    current_node: String,
     members: BTreeMap<String, Sample>,
     tables: Listed<TableSize>,
     /// The queries of each member at the time of its last answer.
     queries: Listed<RunningQuery>,
-    /// None if there is no table yet.
-    products: Option<Vec<Product>>,
+    #[serde(flatten)]
+    products: SeenProducts,
 }
 
 pub(crate) fn routes() -> Router<Arc<Api>> {
@@ -74,8 +83,12 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
 }
 
 async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
-    let (path, backups) = (resource.path(), resource.backups.clone());
-    Ok(Json(WithBackups { page: load(&api, &path, &detail!(resource, GaleraCluster)).await?, backups }))
+    let galera = detail!(resource, GaleraCluster);
+    let (queries, tables, products) =
+        tokio::join!(running_queries(&api, &resource), activity::tables(galera), products::list(galera, ""));
+    let members = api.samples.of(&resource.path());
+    let page = PageData { members, tables: tables.into(), queries: queries.into(), products: products? };
+    Ok(Json(WithBackups { page, backups: resource.backups }))
 }
 
 async fn connect(galera: &Galera) -> Result<Conn, Failure> {
@@ -114,74 +127,85 @@ fn failure(error: mysql_async::Error) -> Failure {
     }
 }
 
-async fn load(api: &Api, path: &str, galera: &Galera) -> Result<PageData, Failure> {
+/// Asks as many members as there are. The proxies take turns, so that usually reaches each.
+async fn running_queries(api: &Api, resource: &Resource) -> Result<Vec<RunningQuery>, Failure> {
+    let galera = detail!(resource, GaleraCluster);
+    let path = resource.path();
+    let answers = join_all((0..galera.members.len().max(1)).map(|_| add_sample(api, &path, galera))).await;
+    answers.into_iter().reduce(Result::or).transpose()?;
+
+    let sessions = api.samples.of(&path).into_values().flat_map(|sample| sample.sessions);
+    Ok(statistics::by_urgency(sessions.collect()))
+}
+
+async fn add_sample(api: &Api, path: &str, galera: &Galera) -> Result<(), Failure> {
     let mut conn = connect(galera).await?;
-    let current_node: Option<String> = conn.query_first("SELECT @@wsrep_node_name").await.map_err(failure)?;
-    let current_node = current_node.unwrap_or_default();
+    let member = member_name(&mut conn).await?;
     let wanted = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Threads_connected', 'wsrep_local_state_comment', \
                   'wsrep_cluster_size', 'wsrep_last_committed')";
     let found: Vec<(String, String)> = conn.query(wanted).await.map_err(failure)?;
     let value = |wanted: &str| {
         found.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.clone())
     };
-    let (tables, queries) = match activity::read(&mut conn, &current_node).await {
-        Ok((tables, queries)) => (Listed::Items(tables), queries),
-        Err(failure) => (Listed::Problem(failure.text().to_owned()), Vec::new()),
-    };
     let sample = Sample {
         state: value("wsrep_local_state_comment").unwrap_or_default(),
         cluster_size: value("wsrep_cluster_size").and_then(|size| size.parse().ok()),
         seqno: value("wsrep_last_committed").and_then(|seqno| seqno.parse().ok()),
         connections: value("Threads_connected").and_then(|count| count.parse().ok()),
-        queries,
+        sessions: activity::sessions(&mut conn, &member).await?,
     };
-    let products = products::list(conn, galera).await?;
-    let members = api.samples.add(path, current_node.clone(), sample);
-    let queries = match &tables {
-        Listed::Items(_) => {
-            Listed::Items(members.values().flat_map(|member| member.queries.clone()).collect())
-        }
-        Listed::Problem(problem) => Listed::Problem(problem.clone()),
-    };
-    Ok(PageData { current_node, members, tables, queries, products })
+    close(conn);
+
+    api.samples.add(path, member, sample);
+    Ok(())
+}
+
+async fn member_name(conn: &mut Conn) -> Result<String, Failure> {
+    Ok(conn.query_first("SELECT @@wsrep_node_name").await.map_err(failure)?.unwrap_or_default())
+}
+
+/// Closes the connection in the background.
+fn close(conn: Conn) {
+    tokio::spawn(conn.disconnect());
 }
 
 pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { forms: products::form(resource), ..Frame::new("Search tables and products") }
 }
 
-pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let path = resource.path();
-    let galera = detail!(resource, GaleraCluster);
-    let seen = load(api, &path, &galera).await;
-    let none = BTreeMap::new();
-    let (answered_by, samples) = match &seen {
-        Ok(seen) => (Some(&seen.current_node), &seen.members),
-        Err(_) => (None, &none),
-    };
-    let rows: Vec<_> =
-        galera.members.iter().map(|member| row(member, samples, &galera, answered_by)).collect();
+pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+    let galera = detail!(view.resource, GaleraCluster);
+    let (queries, tables, products) = tokio::join!(
+        view.section("queries", "Running queries", queries(view.clone())),
+        view.searched_section("tables", "Tables", tables(view.clone())),
+        view.searched_section("products", "Products", products::section(view.clone()))
+    );
+
+    let samples = view.api.samples.of(&view.resource.path());
+    let rows: Vec<_> = galera.members.iter().map(|member| row(member, &samples, galera)).collect();
     let heads = ["Member", "State", "Cluster size", "Last seqno", "Connections"];
     Ok(html! {
         section #members { h2 { "Members" } (table(&heads, &rows, "There are no members.")) }
-        @match &seen {
-            Ok(seen) => {
-                (statistics::queries(&seen.queries))
-                section #tables { h2 { "Tables" } (statistics::tables(&seen.tables, &search.q.trim().to_lowercase())) }
-                (products::shown(seen, &path, search, api.write))
-            }
-            Err(failure) => (page::notice(failure)),
-        }
+        (queries) (tables) (view.backups()) (products)
     })
 }
 
-fn row(
-    member: &GaleraMember,
-    samples: &BTreeMap<String, Sample>,
-    galera: &Galera,
-    node: Option<&String>,
-) -> TableRow {
-    let sample = samples.get(&member.name);
+async fn queries(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    let queries = running_queries(&api, &resource).await?;
+    let samples = api.samples.of(&resource.path());
+    let names = detail!(resource, GaleraCluster).members.iter().map(|member| member.name.clone());
+    let silent: Vec<_> = names.filter(|name| !samples.contains_key(name)).collect();
+    Ok(statistics::queries(&queries, &silent))
+}
+
+async fn tables(view: View) -> Result<Markup, Failure> {
+    let sizes = activity::tables(detail!(view.resource, GaleraCluster)).await?;
+    Ok(html! { section #tables { h2 { "Tables" } (statistics::tables(&sizes, &view.wanted())) } })
+}
+
+fn row(member: &GaleraMember, samples: &BTreeMap<String, Sample>, galera: &Galera) -> TableRow {
+    // The sample of a member that is not ready is from before its outage.
+    let sample = samples.get(&member.name).filter(|_| member.ready);
     let state_word = sample.map_or(&member.state, |sample| &sample.state);
     let size = sample
         .and_then(|sample| sample.cluster_size)
@@ -191,7 +215,6 @@ fn row(
         td {
             b { (member.name) }
             @if galera.writer.as_ref() == Some(&member.name) { " " span.tag title="Port 3306 leads to this member" { "writer" } }
-            @if node == Some(&member.name) { " " span.tag { "current node" } }
             @if let Some(message) = &member.message { div.why { (message) } }
         }
         td { (state(member.ready, if state_word.is_empty() { "unknown" } else { state_word })) }

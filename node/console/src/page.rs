@@ -44,8 +44,7 @@ pub(crate) fn page(
             span #link data-state="wait" { "connecting" }
             @if api.has_login { form method="post" action="/logout" { button.plain { "Log out" } } }
             p #lost.notice.bad role="alert" hidden {
-                b { "No connection to the console." } " This page shows the state of " time {} ". "
-                a href="" { "Reload" } " it if your login has ended."
+                b { "No connection to the console." } " This page shows the state of " time {} "."
             }
         }
         main {
@@ -89,12 +88,14 @@ fn document(title: &str, body: &Markup) -> Markup {
     }
 }
 
-pub(crate) fn login(why: Option<&str>) -> Markup {
+/// `next`: the page that follows the login.
+pub(crate) fn login(why: Option<&str>, next: &str) -> Markup {
     let body = html! {
         main.login {
             img src="/assets/icon.svg" alt="" width="48" height="48";
             h1 { "Quartet" }
             form method="post" action="/login" {
+                input type="hidden" name="next" value=(next);
                 label for="token" { "Token" }
                 input #token name="token" type="password" autocomplete="current-password" required autofocus;
                 button { "Log in" }
@@ -164,6 +165,11 @@ pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Markup {
             }
         }
     }
+}
+
+/// The text of an empty list of `what`, such as `locks`.
+pub(crate) fn nothing(what: &str, wanted: &str) -> String {
+    if wanted.is_empty() { format!("There are no {what}.") } else { format!("No {what} match the search.") }
 }
 
 /// A row of key figures.

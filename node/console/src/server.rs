@@ -5,24 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Form, Request, State};
+use axum::extract::{Form, Query, Request, State};
 use axum::http::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, SET_COOKIE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use quartet_input::text::in_url;
 use quartet_serve::server::{Bounded, ListenError, Server};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 use tower_http::set_header::SetResponseHeaderLayer;
 
-use crate::access::{COOKIE_NAME, Denied, Login, SESSION};
+use crate::access::{COOKIE_NAME, Denied, Login, session_id};
 use crate::api::{Api, Failure};
 use crate::fleet::Fleet;
+use crate::sessions::{SESSION, Sessions};
 use crate::{galera, live, page, sharded, storage, sync};
 
 #[derive(Clone, Debug)]
@@ -35,7 +37,13 @@ pub struct Options {
     pub origins: Vec<String>,
 }
 
-/// Each open page uses one connection for live updates, and others for requests.
+/// What decides about a request's access.
+struct Entrance {
+    options: Options,
+    sessions: Sessions,
+}
+
+/// A browser keeps up to six connections open.
 const CONNECTIONS_MAX: usize = 512;
 
 #[derive(Debug)]
@@ -71,7 +79,7 @@ pub(crate) fn router(options: Options, fleet: watch::Receiver<Fleet>) -> Router 
         .allow_origin(AllowOrigin::list(origins))
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::DELETE])
         .allow_headers([AUTHORIZATION, CONTENT_TYPE]);
-    let options = Arc::new(options);
+    let entrance = Arc::new(Entrance { options, sessions: Sessions::default() });
     let content = Router::new()
         .route("/api", get(live::resources))
         .merge(sync::routes())
@@ -82,14 +90,14 @@ pub(crate) fn router(options: Options, fleet: watch::Receiver<Fleet>) -> Router 
         .merge(live::routes())
         .fallback(async |uri: Uri| not_found(uri.path()))
         .with_state(Arc::clone(&api))
-        .layer(middleware::from_fn_with_state(Arc::clone(&options), guard));
+        .layer(middleware::from_fn_with_state(Arc::clone(&entrance), guard));
     let header = |name: HeaderName, value| {
         SetResponseHeaderLayer::if_not_present(name, HeaderValue::from_static(value))
     };
     Router::new()
-        .route("/login", get(async || Html(page::login(None).into_string())).post(log_in))
+        .route("/login", get(login_page).post(log_in))
         .route("/logout", post(log_out))
-        .with_state(options)
+        .with_state(entrance)
         .route("/assets/console.css", get(async || asset("text/css", include_str!("../assets/console.css"))))
         .route(
             "/assets/console.js",
@@ -119,20 +127,23 @@ fn asset(kind: &'static str, text: &'static str) -> Response {
     ([(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=60")], text).into_response()
 }
 
-async fn guard(State(options): State<Arc<Options>>, request: Request, next: Next) -> Response {
-    let Options { login, write, origins, .. } = &*options;
+async fn guard(State(entrance): State<Arc<Entrance>>, request: Request, next: Next) -> Response {
+    let Options { login, write, origins, .. } = &entrance.options;
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     // CORS preflight requests have no token.
     if method == Method::OPTIONS {
         return next.run(request).await;
     }
-    let denied = match login.check(&method, request.headers(), origins).await {
+    let denied = match login.check(&method, request.headers(), origins, &entrance.sessions).await {
         Ok(()) if *write || matches!(method, Method::GET | Method::HEAD) => return next.run(request).await,
         Ok(()) => return Failure::ReadOnly.into_response(),
         Err(denied) => denied,
     };
     match denied {
-        Denied::LogIn if is_page(&path) => Redirect::to("/login").into_response(),
+        Denied::LogIn if is_page(&path) => {
+            let asked = request.uri().path_and_query().map_or("/", |asked| asked.as_str());
+            Redirect::to(&format!("/login?next={}", in_url(asked))).into_response()
+        }
         Denied::LogIn => {
             Failure::Denied(StatusCode::UNAUTHORIZED, "Log in, or send the token as a bearer token.")
                 .into_response()
@@ -142,28 +153,58 @@ async fn guard(State(options): State<Arc<Options>>, request: Request, next: Next
 }
 
 #[derive(Deserialize)]
-struct Given {
+struct LoginForm {
+    #[serde(default)]
     token: String,
+    /// The page that was asked for.
+    #[serde(default)]
+    next: String,
 }
 
-async fn log_in(State(options): State<Arc<Options>>, Form(Given { token }): Form<Given>) -> Response {
-    match options.login.log_in(&token).await {
-        Ok(session) => {
-            // Strict: not sent with requests from other sites.
-            let age = SESSION.as_secs();
-            let cookie = format!("{COOKIE_NAME}={session}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict");
-            ([(SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+async fn login_page(Query(LoginForm { next, .. }): Query<LoginForm>) -> Html<String> {
+    Html(page::login(None, &next).into_string())
+}
+
+async fn log_in(
+    State(entrance): State<Arc<Entrance>>,
+    headers: HeaderMap,
+    Form(LoginForm { token, next }): Form<LoginForm>,
+) -> Response {
+    match entrance.options.login.log_in(&token, &entrance.sessions).await {
+        Ok(id) => {
+            // The browser replaces its cookie, so no logout could end that session.
+            end_session(&entrance, &headers);
+            (cookie(&id, SESSION), Redirect::to(own_page(&next))).into_response()
         }
         Err(Denied::Refused(why)) => {
-            (StatusCode::FORBIDDEN, Html(page::login(Some(why)).into_string())).into_response()
+            (StatusCode::FORBIDDEN, Html(page::login(Some(why), &next).into_string())).into_response()
         }
         Err(Denied::LogIn) => Redirect::to("/").into_response(),
     }
 }
 
-async fn log_out() -> Response {
-    let cookie = format!("{COOKIE_NAME}=; Path=/; Max-Age=0; HttpOnly; SameSite=Strict");
-    ([(SET_COOKIE, cookie)], Redirect::to("/login")).into_response()
+async fn log_out(State(entrance): State<Arc<Entrance>>, headers: HeaderMap) -> Response {
+    end_session(&entrance, &headers);
+    (cookie("", Duration::ZERO), Redirect::to("/login")).into_response()
+}
+
+fn end_session(entrance: &Entrance, headers: &HeaderMap) {
+    if let Some(id) = session_id(headers) {
+        entrance.sessions.end(id);
+    }
+}
+
+/// With `SameSite=Strict`, browsers do not send it with requests from other sites.
+fn cookie(id: &str, lifetime: Duration) -> [(HeaderName, String); 1] {
+    let age = lifetime.as_secs();
+    [(SET_COOKIE, format!("{COOKIE_NAME}={id}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict"))]
+}
+
+/// The path, or the overview if it could lead to another site. Browsers read `//` and `/\` as the start of a host's
+/// name, and skip tabs.
+fn own_page(path: &str) -> &str {
+    let is_local = path.starts_with('/') && !path[1..].starts_with(['/', '\\']);
+    if is_local && path.bytes().all(|byte| byte.is_ascii_graphic()) { path } else { "/" }
 }
 
 #[cfg(test)]
@@ -184,6 +225,14 @@ mod tests {
         let status = answer.status();
         let body = to_bytes(answer.into_body(), 1 << 20).await.unwrap();
         (status, allowed, String::from_utf8(body.to_vec()).unwrap())
+    }
+
+    #[test]
+    fn a_login_leads_only_to_the_consoles_own_pages() {
+        assert_eq!(own_page("/sync/default/demo?q=a%20b"), "/sync/default/demo?q=a%20b");
+        for other in ["", "https://a.example", "//a.example", "/\\a.example", "/\t/a.example", "/\u{e4}"] {
+            assert_eq!(own_page(other), "/", "{other}");
+        }
     }
 
     #[tokio::test]

@@ -10,7 +10,9 @@ use crate::api::Failure;
 use crate::page::{self, TableRow};
 
 /// How many tables and queries are shown.
-pub(crate) const ROWS: usize = 100;
+const ROWS: usize = 100;
+/// How many blockers of a query are shown.
+const BLOCKERS: usize = 3;
 /// Longer queries are cut.
 pub(crate) const QUERY_CHARS: usize = 500;
 
@@ -44,16 +46,42 @@ pub(crate) struct RunningQuery {
     pub(crate) id: String,
     pub(crate) user: String,
     pub(crate) state: String,
+    /// The age of the query. For an idle session, the time since its last query has ended.
     pub(crate) seconds: Option<u64>,
+    pub(crate) transaction_seconds: Option<u64>,
+    /// The IDs of the sessions on its server that it waits for.
+    pub(crate) blocked_by: Vec<String>,
     pub(crate) text: String,
+    /// False if the session is listed only when it blocks another.
+    #[serde(skip)]
+    pub(crate) is_work: bool,
+}
+
+/// The sessions that block others and wait for nobody, and then the other queries, the oldest first.
+pub(crate) fn by_urgency(mut sessions: Vec<RunningQuery>) -> Vec<RunningQuery> {
+    let blockers = blockers(&sessions);
+    let is_blocker =
+        |session: &RunningQuery| blockers.contains(&(session.server.clone(), session.id.clone()));
+
+    sessions.retain(|session| session.is_work || is_blocker(session));
+    sessions.sort_by_cached_key(|session| {
+        let is_first_blocker = is_blocker(session) && session.blocked_by.is_empty();
+        Reverse((is_first_blocker, session.seconds))
+    });
+    sessions
+}
+
+/// The server and ID of each session that another one waits for.
+fn blockers(sessions: &[RunningQuery]) -> BTreeSet<(String, String)> {
+    let mut blockers = BTreeSet::new();
+    for session in sessions {
+        blockers.extend(session.blocked_by.iter().map(|id| (session.server.clone(), id.clone())));
+    }
+    blockers
 }
 
 /// The largest tables come first. `wanted`: a part of their names, in lower case.
-pub(crate) fn tables(sizes: &Listed<TableSize>, wanted: &str) -> Markup {
-    let sizes = match sizes {
-        Listed::Items(sizes) => sizes,
-        Listed::Problem(problem) => return html! { p.notice.warn { (problem) } },
-    };
+pub(crate) fn tables(sizes: &[TableSize], wanted: &str) -> Markup {
     let shards: BTreeSet<u16> = sizes.iter().filter_map(|size| size.shard).collect();
     let mut tables = BTreeMap::<&str, Vec<&TableSize>>::new();
     for size in sizes.iter().filter(|size| size.table.to_lowercase().contains(wanted)) {
@@ -78,31 +106,44 @@ pub(crate) fn tables(sizes: &Listed<TableSize>, wanted: &str) -> Markup {
     let heads: Vec<_> =
         ["Table", "Size with indexes"].into_iter().chain(shards.iter().map(String::as_str)).collect();
     html! {
-        (page::table(&heads, &rows, if sizes.is_empty() { "There are no tables." } else { "No table matches." }))
+        (page::table(&heads, &rows, &page::nothing("tables", wanted)))
         (page::shown(rows.len(), tables.len() as u64, "tables"))
     }
 }
 
-pub(crate) fn queries(queries: &Listed<RunningQuery>) -> Markup {
-    let row = |RunningQuery { server, id, user, state, seconds, text }: &RunningQuery| {
+/// `queries`: in the order of [`by_urgency`]. `silent`: the servers whose queries are unknown.
+pub(crate) fn queries(queries: &[RunningQuery], silent: &[String]) -> Markup {
+    let blockers = blockers(queries);
+    let row = |query: &RunningQuery| {
+        let RunningQuery { server, id, user, state, seconds, transaction_seconds, blocked_by, text, .. } =
+            query;
         let cells = html! {
             td { (server) }
             td.number { (id) }
             td { (user) }
-            td { (state) }
-            td.number { @if let Some(seconds) = seconds { (page::span(*seconds)) } }
+            td {
+                @if blocked_by.is_empty() {
+                    (state)
+                    @if blockers.contains(&(server.clone(), id.clone())) { " " (page::state(false, "blocks others")) }
+                } @else {
+                    "blocked by " (blocked_by[..blocked_by.len().min(BLOCKERS)].join(", "))
+                    @if blocked_by.len() > BLOCKERS { " and " (blocked_by.len() - BLOCKERS) " more" }
+                }
+            }
+            @for age in [seconds, transaction_seconds] { td.number { (age.map(page::span).unwrap_or_default()) } }
             td { code { (text) } }
         };
         TableRow::new(format!("{server} {id}"), cells)
     };
-    let heads = ["Server", "Process", "User", "State", "For", "Query"];
+    let rows: Vec<_> = queries.iter().take(ROWS).map(row).collect();
+    let heads = ["Server", "Process", "User", "State", "For", "Transaction", "Query"];
+    let empty = if silent.is_empty() { "No query is running." } else { "The other servers run no query." };
     html! {
         section #queries {
             h2 { "Running queries" }
-            @match queries {
-                Listed::Items(all) => { (page::table(&heads, &all.iter().map(row).collect::<Vec<_>>(), "No query is running.")) }
-                Listed::Problem(problem) => { p.notice.warn { (problem) } }
-            }
+            @if !silent.is_empty() { p.notice.warn { "The queries of " (silent.join(", ")) " are unknown." } }
+            (page::table(&heads, &rows, empty))
+            @if queries.len() > ROWS { p.quiet { (ROWS) " of " (page::number(queries.len() as u64)) " are shown." } }
         }
     }
 }
@@ -110,6 +151,30 @@ pub(crate) fn queries(queries: &Listed<RunningQuery>) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_idle_blocker_comes_before_any_number_of_waiting_queries() {
+        let session = |server: &str, id: u64, blocked_by: Option<u64>| RunningQuery {
+            server: server.into(),
+            id: id.to_string(),
+            user: String::new(),
+            state: String::new(),
+            seconds: Some(id),
+            transaction_seconds: None,
+            blocked_by: blocked_by.iter().map(u64::to_string).collect(),
+            text: String::new(),
+            is_work: blocked_by.is_some(),
+        };
+        let waiting = (1..=200).map(|id| session("a", id, Some(id - 1)));
+        let listed = by_urgency(waiting.chain([session("b", 0, None), session("a", 0, None)]).collect());
+
+        assert_eq!(
+            (listed.len(), &*listed[0].server, &*listed[0].id, &*listed[1].id),
+            (201, "a", "0", "200")
+        );
+        let shown = queries(&listed, &[]).0;
+        assert!(shown.matches("blocks others").count() == 1 && shown.contains("100 of 201"), "{shown}");
+    }
 
     #[test]
     fn tables_are_ordered_by_their_size_on_all_shards() {
@@ -122,7 +187,7 @@ mod tests {
         ];
         let sizes =
             parts.map(|(table, shard, bytes)| TableSize { table: table.into(), shard: Some(shard), bytes });
-        let shown = tables(&Listed::Items(sizes.into()), "").0;
+        let shown = tables(&sizes, "").0;
         let places = ["Shard 1", ">locked<", "&lt;b&gt;", ">45 B<", ">25 B<", ">30 B<"]
             .map(|text| shown.find(text).unwrap());
         assert!(places.is_sorted(), "{shown}");

@@ -27,7 +27,7 @@ use uuid::Uuid;
 use crate::api::{Api, Failure, Shared, detail};
 use crate::backups::WithBackups;
 use crate::fleet::Resource;
-use crate::live::Search;
+use crate::live::{Search, View};
 use crate::page::{self, Frame, TableRow, bytes, number, state, table};
 
 /// Files of a page.
@@ -62,39 +62,37 @@ async fn seen(
     resource: Resource,
     Query(search): Query<Search>,
 ) -> Result<Json<WithBackups<PageData>>, Failure> {
-    let backups = resource.backups.clone();
-    Ok(Json(WithBackups { page: load(&api, resource, &search).await?, backups }))
+    let client = client(&api, &resource).await?;
+    let http = api.http_of(detail!(resource, StorageCluster))?;
+    let of_files = of_files(&search);
+    let s3 = async { Ok(buckets::load(&http, resource.s3.as_ref(), &search).await) };
+    let (nodes, replication_queue, files, lost_files, s3) = tokio::try_join!(
+        client.nodes(),
+        client.replication_queue(None),
+        list_files(&client, &of_files),
+        lost_files(&client),
+        s3
+    )?;
+    let page = PageData { nodes: nodes.nodes, replication_queue, files, lost_files, s3 };
+    Ok(Json(WithBackups { page, backups: resource.backups }))
 }
 
-/// The first member that is ready. Every member knows all files.
-async fn client(api: &Api, resource: Resource) -> Result<StorageClient, Failure> {
-    let cluster = detail!(resource, StorageCluster);
-    for member in &cluster.members {
-        let client = StorageClient::with_http(api.http_of(&cluster)?, &member.url)?;
-        let ready = tokio::time::timeout(crate::api::TIMEOUT, client.is_ready()).await;
-        if matches!(ready, Ok(Ok(true))) {
-            return Ok(client);
-        }
+/// Every member knows all files.
+async fn client(api: &Api, resource: &Resource) -> Result<StorageClient, Failure> {
+    let (http, member) = api.ready_member(detail!(resource, StorageCluster)).await?;
+    Ok(StorageClient::with_http(http, &member.url)?)
+}
+
+async fn list_files(client: &StorageClient, search: &Search) -> Result<FileList, ClientError> {
+    client.list(search.q.trim(), search.after.as_deref(), FILES).await
+}
+
+async fn lost_files(client: &StorageClient) -> Result<LostFiles, ClientError> {
+    match client.lost_files().await {
+        // Earlier versions do not have this route.
+        Err(ClientError::Refused { status: 404, .. }) => Ok(LostFiles::default()),
+        lost => lost,
     }
-    Err(Failure::Unavailable("No member is ready to serve.".into()))
-}
-
-async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData, Failure> {
-    let (login, http) = (resource.s3.clone(), api.http_of(&detail!(resource.clone(), StorageCluster))?);
-    let client = client(api, resource).await?;
-    let of_files = of_files(search);
-    let files = client.list(of_files.q.trim(), of_files.after.as_deref(), FILES);
-    let lost = async {
-        match client.lost_files().await {
-            // Earlier versions do not have this route.
-            Err(ClientError::Refused { status: 404, .. }) => Ok(LostFiles::default()),
-            lost => lost,
-        }
-    };
-    let s3 = async { Ok(buckets::load(&http, login.as_ref(), search).await) };
-    let (nodes, replication_queue, files, lost_files, s3) =
-        tokio::try_join!(client.nodes(), client.replication_queue(None), files, lost, s3)?;
-    Ok(PageData { nodes: nodes.nodes, replication_queue, files, lost_files, s3 })
 }
 
 /// While a bucket is open, the search is for its objects.
@@ -114,7 +112,7 @@ async fn upload(
     body: Body,
 ) -> Result<(StatusCode, Json<StoredFile>), Failure> {
     let content = reqwest::Body::wrap_stream(body.into_data_stream());
-    let stored = client(&api, resource).await?.put(&filename, content).await?;
+    let stored = client(&api, &resource).await?.put(&filename, content).await?;
     Ok((StatusCode::CREATED, Json(stored)))
 }
 
@@ -125,7 +123,7 @@ async fn download(
     resource: Resource,
     Path((_, _, key)): File,
 ) -> Result<Response, Failure> {
-    Ok(saved(client(&api, resource).await?.get(key).await?))
+    Ok(saved(client(&api, &resource).await?.get(key).await?))
 }
 
 /// Files and objects can contain anything, so browsers must not show them as pages of this site.
@@ -146,7 +144,7 @@ async fn delete(
     resource: Resource,
     Path((_, _, key)): File,
 ) -> Result<StatusCode, Failure> {
-    if client(&api, resource).await?.delete(key).await? {
+    if client(&api, &resource).await?.delete(key).await? {
         Ok(StatusCode::NO_CONTENT)
     } else {
         Err(Failure::NotFound("The file was deleted.".into()))
@@ -158,7 +156,7 @@ async fn recover(
     resource: Resource,
     Path((_, _, node)): Path<(String, String, String)>,
 ) -> Result<Json<Recovered>, Failure> {
-    Ok(Json(client(&api, resource).await?.recover(&node).await?))
+    Ok(Json(client(&api, &resource).await?.recover(&node).await?))
 }
 
 pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
@@ -181,20 +179,33 @@ pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
     Frame { forms, ..Frame::new("Search by prefix") }
 }
 
-pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let base = format!("/api{}", resource.path());
-    let (page, cluster) = (resource.path(), resource.name.clone());
-    let seen = match load(api, resource, search).await {
-        Ok(seen) => seen,
-        Err(failure) => return Ok(page::notice(&failure)),
-    };
-    Ok(html! {
-        (nodes(&seen.nodes, &cluster, &base, api.write))
-        (lost(&seen.lost_files))
-        @if let Some(s3) = &seen.s3 { (buckets::list(s3, &page)) }
-        (files(&seen.files, &base, &page, search, api.write))
-        (queue(&seen.replication_queue))
-    })
+pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+    let (nodes, lost, queue, buckets, files) = tokio::join!(
+        view.section("nodes", "Members", nodes_section(view.clone())),
+        view.section("lost-files", "Lost files", lost_section(view.clone())),
+        view.section("replication", "Replication queue", queue_section(view.clone())),
+        view.section("buckets", "Buckets", buckets::section(view.clone())),
+        view.searched_section("files", "Files", files_section(view.clone()))
+    );
+    Ok(html! { (nodes) (lost) (queue) (view.backups()) (buckets) (files) })
+}
+
+async fn nodes_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    let seen = client(&api, &resource).await?.nodes().await?;
+    Ok(nodes(&seen.nodes, &resource.name, &format!("/api{}", resource.path()), api.write))
+}
+
+async fn lost_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    Ok(lost(&lost_files(&client(&api, &resource).await?).await?))
+}
+
+async fn queue_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    Ok(queue(&client(&api, &resource).await?.replication_queue(None).await?))
+}
+
+async fn files_section(View { api, resource, search, .. }: View) -> Result<Markup, Failure> {
+    let list = list_files(&client(&api, &resource).await?, &search).await?;
+    Ok(files(&list, &resource.path(), &search, api.write))
 }
 
 fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup {
@@ -226,9 +237,9 @@ fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup
     html! { section #nodes { h2 { "Members" } (table(heads, &rows, "There are no members.")) output {} } }
 }
 
-fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) -> Markup {
+fn files(list: &FileList, page: &str, search: &Search, write: bool) -> Markup {
     let row = |file: &FileEntry| {
-        let url = format!("{base}/files/{}", file.file_key);
+        let url = format!("/api{page}/files/{}", file.file_key);
         let cells = html! {
             td { a href=(url) download=(file.original_filename) { (file.original_filename) } }
             td.number { (bytes(file.size_bytes)) }
@@ -250,7 +261,7 @@ fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) 
     html! {
         section #files {
             h2 { "Files" }
-            (table(heads, &rows, "There are no files."))
+            (table(heads, &rows, &page::nothing("files", search.q.trim())))
             p.pages {
                 @if search.after.is_some() { a href={ (page) "?q=" (in_url(&search.q)) } { "First page" } }
                 @if let Some(next) = &list.next { a href=(link(next)) { "Next page" } }
@@ -271,7 +282,7 @@ fn lost(lost: &LostFiles) -> Markup {
     let rows: Vec<_> = lost.files.iter().take(ITEMS).map(row).collect();
     html! {
         @if lost.total > 0 {
-            section #lost {
+            section #lost-files {
                 h2 { "Lost files" }
                 p.notice.bad { "Files without a good copy: " (number(lost.total)) ". Restore them from a backup, or delete them." }
                 (table(&["File", "Key", "Size"], &rows, ""))

@@ -3,8 +3,9 @@
 use futures::future::join_all;
 use maud::{Markup, html};
 
-use crate::api::{Api, TIMEOUT};
+use crate::api::{Api, Failure, TIMEOUT};
 use crate::fleet::{Backups, Detail, Endpoint, LongWork, Member, Members, Notice, Resource, Usage};
+use crate::live::View;
 use crate::{history, page};
 
 /// What can become full, with the metrics of its use and of its limit.
@@ -57,15 +58,12 @@ fn running(task: &LongWork) -> Markup {
     }
 }
 
-pub(crate) async fn cards(api: &Api, resource: &Resource) -> Markup {
-    let usage = match &resource.detail {
-        Detail::SyncCluster(cluster) => measure(api, cluster, SYNC_LIMITS).await,
-        Detail::StorageCluster(cluster) => measure(api, cluster, STORAGE_LIMITS).await,
-        Detail::GaleraCluster(_) | Detail::ShardedDatabase(_) => resource.summary.volumes.clone(),
-    };
+pub(crate) async fn cards(view: &View) -> Markup {
+    let resource = &view.resource;
+    let fullness = view.section("fullness", "How full", fullness(view.clone())).await;
     html! {
         div.cards #summary {
-            section #fullness { h2 { "How full" } (fullest(&usage)) }
+            (fullness)
             section #last-backup { h2 { "Last backup" } (last_backup(resource.backups.as_ref())) }
             section #connect {
                 h2 { "Connect" }
@@ -78,6 +76,15 @@ pub(crate) async fn cards(api: &Api, resource: &Resource) -> Markup {
             }
         }
     }
+}
+
+async fn fullness(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    let usage = match &resource.detail {
+        Detail::SyncCluster(cluster) => measure(&api, cluster, SYNC_LIMITS).await,
+        Detail::StorageCluster(cluster) => measure(&api, cluster, STORAGE_LIMITS).await,
+        Detail::GaleraCluster(_) | Detail::ShardedDatabase(_) => resource.summary.volumes.clone(),
+    };
+    Ok(html! { section #fullness { h2 { "How full" } (fullest(&usage)) } })
 }
 
 /// Asks all members. Those that do not answer are left out.

@@ -1,6 +1,7 @@
 //! The page of a SyncCluster: members, locks, queues and the cache, with a form for each operation.
 
 mod forms;
+mod lists;
 mod queues;
 
 use std::collections::BTreeMap;
@@ -16,16 +17,17 @@ use axum::routing::{any, get};
 use futures::future::join_all;
 use maud::{Markup, html};
 use quartet_client::SyncClient;
-use quartet_client::lock::{LIST_MAX, LockStatus, Locks, Mode};
-use quartet_client::queue::{QueueStatus, Queues};
+use quartet_client::lock::{LockStatus, Mode};
+use quartet_client::queue::QueueStatus;
 use quartet_client::status::Status;
 use serde::Serialize;
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::backups::WithBackups;
 use crate::fleet::{Member, Members, Resource};
-use crate::live::Search;
+use crate::live::View;
 use crate::page::{self, TableRow, figures, number, state, table};
+use lists::ReadList;
 
 pub(crate) use forms::frame;
 pub(crate) use queues::QueueSamples;
@@ -67,8 +69,18 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
 }
 
 async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
-    let backups = resource.backups.clone();
-    Ok(Json(WithBackups { page: load(&api, &detail!(resource, SyncCluster)).await, backups }))
+    let cluster = detail!(resource, SyncCluster);
+    let ((members, figures), queue_load, locks, queues) = tokio::join!(
+        ask_all(&api, cluster),
+        queues::load(&api, cluster),
+        read_locks(&api, cluster, ""),
+        queues::read(&api, cluster, "")
+    );
+    let problem = locks.as_ref().err().or(queues.as_ref().err()).map(|failure| failure.text().to_owned());
+    let locks = locks.map(|list| list.items).unwrap_or_default();
+    let queues = queues.map(|list| list.items).unwrap_or_default();
+    let page = PageData { members, locks, queues, queue_load, figures, problem };
+    Ok(Json(WithBackups { page, backups: resource.backups }))
 }
 
 /// Forwards a form's request to a member.
@@ -83,11 +95,11 @@ async fn forward(
     let members = detail!(resource, SyncCluster);
     let path = forms::encoded_path(&method, &path)?;
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-    let http = api.http_of(&members)?;
+    let http = api.http_of(members)?;
     // Tries the next member only if the request was not sent.
     for member in &members.members {
         let url = format!("{}/{path}{query}", member.url);
-        let request = http.request(method.clone(), url).timeout(forms::TIMEOUT);
+        let request = http.request(method.clone(), url).timeout(forms::timeout(&body));
         match request.header(header::CONTENT_TYPE, "application/json").body(body.clone()).send().await {
             Ok(answer) => {
                 let status = answer.status();
@@ -110,29 +122,20 @@ async fn forward(
     ))
 }
 
-async fn load(api: &Api, cluster: &Members) -> PageData {
+/// The state of each member, and the sums of their metrics.
+async fn ask_all(api: &Api, cluster: &Members) -> (Vec<SeenMember>, BTreeMap<String, u64>) {
     // With invalid credentials, the page shows that no member answers.
     let (http, members) = (&api.http_of(cluster).unwrap_or_else(|_| api.http.clone()), &cluster.members);
-    let answers = join_all(members.iter().map(|member| ask(http, member)));
-    let (answers, queue_load) = tokio::join!(answers, queues::load(api, http, members));
-    let ready = members.iter().zip(&answers).find_map(|(member, (status, _))| {
-        let status = status.as_ref().ok().filter(|status| status.ready)?;
-        Some((member, status))
-    });
+    let answers = join_all(members.iter().map(|member| ask(http, member))).await;
+    let ready = answers.iter().find_map(|(status, _)| status.as_ref().ok().filter(|status| status.ready));
     let mut figures = BTreeMap::new();
     for (_, metrics) in &answers {
         add_up(&mut figures, metrics);
     }
     let leader_of = |ordinal: u16| {
-        let led = ready.iter().flat_map(|(_, status)| &status.partitions);
+        let led = ready.iter().flat_map(|status| &status.partitions);
         led.filter(|partition| partition.leader == Some(ordinal)).map(|partition| partition.id).collect()
     };
-    let contents = match ready {
-        Some((member, _)) => contents(http, member).await,
-        None => Err("No member is ready to serve.".into()),
-    };
-    let problem = contents.as_ref().err().cloned();
-    let (locks, queues) = contents.unwrap_or_default();
     let members = members.iter().zip(&answers).map(|(member, (status, _))| {
         let status = status.as_ref();
         SeenMember {
@@ -144,7 +147,7 @@ async fn load(api: &Api, cluster: &Members) -> PageData {
             problem: status.err().cloned(),
         }
     });
-    PageData { members: members.collect(), locks, queues, queue_load, figures, problem }
+    (members.collect(), figures)
 }
 
 async fn ask(http: &reqwest::Client, member: &Member) -> (Result<Status, String>, String) {
@@ -160,19 +163,11 @@ async fn ask(http: &reqwest::Client, member: &Member) -> (Result<Status, String>
     (status, metrics.unwrap_or_default())
 }
 
-async fn contents(
-    http: &reqwest::Client,
-    member: &Member,
-) -> Result<(Vec<LockStatus>, Vec<QueueStatus>), String> {
-    let client = SyncClient::with_http(http.clone(), &member.url).map_err(|error| chain(&error))?;
-    let client = client.timeout(2 * TIMEOUT);
-    let (locks, queues) = tokio::join!(client.locks(""), client.queues());
-    let (Locks { mut locks }, Queues { mut queues }) =
-        (locks.map_err(|error| chain(&error))?, queues.map_err(|error| chain(&error))?);
-    // The most contended locks first.
-    locks.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
-    queues.sort_by_key(|queue| std::cmp::Reverse((queue.dead_lettered, queue.ready)));
-    Ok((locks, queues))
+/// The most contended locks come first.
+async fn read_locks(api: &Api, cluster: &Members, wanted: &str) -> Result<ReadList<LockStatus>, Failure> {
+    let mut locks = ReadList::<LockStatus>::read(api, cluster, wanted).await?;
+    locks.items.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
+    Ok(locks)
 }
 
 /// Sum of all series of a metric.
@@ -207,29 +202,35 @@ fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
     }
 }
 
-pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let seen = load(api, &detail!(resource, SyncCluster)).await;
-    let of = |name: &str| seen.figures.get(name).copied().unwrap_or_default();
+pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+    let (members, queues, locks) = tokio::join!(
+        view.section("members", "Members", figures_and_members(view.clone())),
+        view.searched_section("queues", "Queues", queues::section(view.clone())),
+        view.searched_section("locks", "Locks", locks(view.clone()))
+    );
+    Ok(html! { (members) (view.backups()) (queues) (locks) })
+}
+
+async fn figures_and_members(view: View) -> Result<Markup, Failure> {
+    let (seen, sums) = ask_all(&view.api, detail!(view.resource, SyncCluster)).await;
+    let of = |name: &str| sums.get(name).copied().unwrap_or_default();
     let share = |part: &str, rest: &str| {
         let percent = (100 * of(part)).checked_div(of(part) + of(rest));
         percent.map_or("–".into(), |percent| format!("{percent} %"))
     };
     Ok(html! {
-        (figures(&[
-            ("Locks held", number(of("lock_held"))),
-            ("Waiting for a lock", number(of("lock_waiting"))),
-            ("Messages in flight", number(of("queue_inflight"))),
-            ("Cache keys found", share("cache_found_total", "cache_missing_total")),
-            ("Local cache reads", share("cache_hits_total", "cache_get_total")),
-            ("Cache values", number(of("cache_items"))),
-            ("Invalidations", number(of("cache_inval_total"))),
-        ]))
-        (members(&seen.members))
-        @if let Some(problem) = &seen.problem { p.notice.bad { "Cannot show locks and queues: " (problem) } }
-        @else {
-            (queues::content(&seen.queues, &seen.queue_load, &search.q))
-            (locks(&seen.locks, of("lock_held"), &search.q))
+        @if !sums.is_empty() {
+            (figures(&[
+                ("Locks held", number(of("lock_held"))),
+                ("Waiting for a lock", number(of("lock_waiting"))),
+                ("Messages in flight", number(of("queue_inflight"))),
+                ("Cache keys found", share("cache_found_total", "cache_missing_total")),
+                ("Local cache reads", share("cache_hits_total", "cache_get_total")),
+                ("Cache values", number(of("cache_items"))),
+                ("Invalidations", number(of("cache_inval_total"))),
+            ]))
         }
+        (members(&seen))
     })
 }
 
@@ -249,8 +250,10 @@ fn members(members: &[SeenMember]) -> Markup {
     html! { section #members { h2 { "Members" } (table(&["Member", "State", "Partitions led", "Version"], &rows, "There are no members.")) } }
 }
 
-fn locks(locks: &[LockStatus], held: u64, wanted: &str) -> Markup {
-    let found: Vec<_> = locks.iter().filter(|lock| contains(&lock.resource, wanted)).collect();
+async fn locks(view: View) -> Result<Markup, Failure> {
+    let wanted = view.search.q.trim();
+    let locks = read_locks(&view.api, detail!(view.resource, SyncCluster), wanted).await?;
+    let found: Vec<_> = locks.items.iter().filter(|lock| contains(&lock.resource, wanted)).collect();
     let row = |lock: &&LockStatus| {
         let expires = lock.holders.iter().map(|holder| holder.expires_in_ms).min();
         let owners: Vec<_> = lock.holders.iter().take(5).map(|holder| holder.owner.as_str()).collect();
@@ -266,20 +269,17 @@ fn locks(locks: &[LockStatus], held: u64, wanted: &str) -> Markup {
         TableRow::new(&lock.resource, cells)
     };
     let rows: Vec<_> = found.iter().take(ROWS).map(row).collect();
-    // A shared lock has several holders, so the metric is used only if the list is incomplete.
-    let is_whole = locks.len() < LIST_MAX as usize || !wanted.trim().is_empty();
-    let all = if is_whole { found.len() as u64 } else { held.max(found.len() as u64) };
-    html! {
+    Ok(html! {
         section #locks {
             h2 { "Locks" }
-            (table(&["Resource", "Mode", "Held by", "Expires in", "Waiting"], &rows, "There are no locks."))
-            (page::shown(rows.len(), all, "locks"))
+            (table(&["Resource", "Mode", "Held by", "Expires in", "Waiting"], &rows, &page::nothing("locks", wanted)))
+            (locks.remainder(rows.len(), found.len()))
         }
-    }
+    })
 }
 
 fn contains(name: &str, wanted: &str) -> bool {
-    name.to_lowercase().contains(&wanted.trim().to_lowercase())
+    name.to_lowercase().contains(&wanted.to_lowercase())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use quartet_console::fleet::{
 use quartet_crds::{
     common::{Auth, BackupStatus, StoredBackup},
     galera_cluster::GaleraCluster,
-    sharded_database::ShardedDatabase,
+    sharded_database::{ReadsFrom, ShardedDatabase},
     storage_cluster::StorageCluster,
     sync_cluster::SyncCluster,
 };
@@ -174,7 +174,10 @@ pub(super) fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
                 name: instance.name.clone(),
                 role: format!("{:?}", instance.role),
                 received: instance.received_lsn.clone(),
-                lag_bytes: instance.lag_bytes.and_then(|lag| u64::try_from(lag).ok()),
+                lag_bytes: instance
+                    .replay_lag_bytes
+                    .or(instance.lag_bytes)
+                    .and_then(|lag| u64::try_from(lag).ok()),
             })
             .collect(),
     };
@@ -186,6 +189,7 @@ pub(super) fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
         shards: status.map(|status| status.shards.iter().map(shard).collect()).unwrap_or_default(),
         table: spec.sharding.first().map(|it| Table { name: it.table.clone(), column: it.column.clone() }),
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),
+        reads_from_replicas: spec.reads.from == ReadsFrom::Replica,
         database: first
             .and_then(|name| database(obj, Kind::Sharded, sharded_database::POSTGRES_PORT, name, key)),
     };

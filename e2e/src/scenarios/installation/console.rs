@@ -1,11 +1,15 @@
-//! Two users with separate browsers use the console: log in, change the same table, and see a member hang.
+//! Two users with separate browsers use the console: log in, change the same table, see a blocker and a hanging
+//! member, and run a curl command. The resources require tokens and TLS.
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use futures::future::try_join;
 use serde_json::json;
 
+use super::safe_defaults::Shell;
 use crate::browser::{Browser, Window};
+use crate::console::sessions::log_in;
 use crate::console::{HOSTILE, is_escaped};
 use crate::faults::process;
 use crate::paths::Paths;
@@ -25,22 +29,21 @@ pub(super) async fn used(stage: Stage) -> Result<()> {
     let pages = |kind: &str, name: &str| format!("{url}/{kind}/{}/{name}", stage.namespace);
     Browser::during(&Paths::find()?, async |browser| {
         let (one, other) = (browser.window().await?, browser.window().await?);
-        log_in(&one, &url, "wrong").await?;
+        one.open(&url).await?;
+        log_in(&one, "wrong").await?;
         one.shows("main", "The token is wrong").await?;
         for window in [&one, &other] {
-            log_in(window, &url, &token).await?;
+            window.open(&url).await?;
+            log_in(window, &token).await?;
             window.shows("#live", "shop").await?;
         }
         products(&one, &other, &pages("galera", &shop.name)).await?;
-        hanging_member(&one, &locks, &pages("sync", &locks.name)).await
+        idle_blocker(&one, &shop).await?;
+        one.open(&pages("sync", &locks.name)).await?;
+        curl_command(&one, &locks).await?;
+        hanging_member(&one, &locks).await
     })
     .await
-}
-
-async fn log_in(window: &Window, url: &str, token: &str) -> Result<()> {
-    window.open(url).await?;
-    window.fill("#token", token).await?;
-    window.click("main button").await
 }
 
 async fn products(one: &Window, other: &Window, page: &str) -> Result<()> {
@@ -62,10 +65,10 @@ async fn products(one: &Window, other: &Window, page: &str) -> Result<()> {
     other.click("#product button").await?;
     other.shows("#product output", "Saved").await?;
     one.shows("#products", "4").await?;
-    // Connections are distributed, so the two windows are served by different members at some point.
-    until("different members to serve both windows", SOON, async || {
-        let (first, second) = (one.text("#current-node").await?, other.text("#current-node").await?);
-        ensure!(first != second, "both are served by {first}");
+    // Connections are distributed, so another member serves the page at some point.
+    let first = one.text("#current-node").await?;
+    until("another member to serve the page", SOON, async || {
+        ensure!(other.text("#current-node").await? != first, "it shows only {first}");
         Ok(())
     })
     .await?;
@@ -83,8 +86,30 @@ async fn add(window: &Window, name: &str, price: &str, stock: &str) -> Result<()
     window.shows("#product output", "Added").await
 }
 
-async fn hanging_member(window: &Window, locks: &sync_cluster::Cluster, page: &str) -> Result<()> {
-    window.open(page).await?;
+/// One session locks the products and does nothing, and the other one waits for it.
+async fn idle_blocker(window: &Window, shop: &galera_cluster::Cluster) -> Result<()> {
+    let hold = "BEGIN; SELECT id FROM quartet_console.products FOR UPDATE;\n\\! sleep 45";
+    tokio::select! {
+        ended = try_join(shop.sql(0, hold), shop.sql(0, hold)) => bail!("the page has shown no blocker: {ended:?}"),
+        shown = window.shows("#queries", "idle in transaction blocks others") => shown,
+    }
+}
+
+/// The command works with the keys of the Secret that the page names.
+async fn curl_command(window: &Window, locks: &sync_cluster::Cluster) -> Result<()> {
+    let secret = format!("{}-token-app", locks.name);
+    window.shows("#curl-help", &secret).await?;
+    let curl = window.run("return document.querySelector('.curl').textContent").await?;
+    let curl = curl.as_str().context("the page has no curl command")?;
+    ensure!(curl.contains(r#""Authorization: Bearer $TOKEN""#) && curl.contains("https://"), "{curl}");
+
+    let script = format!(r#"cd "$(mktemp -d)" && echo "$CA_CRT" >ca.crt && {curl}"#);
+    Shell::new(&locks.stage, &[&locks.name]).await?.prints(&secret, &script, r#""acquired":true"#).await?;
+    window.click("form[data-api$='/lock/acquire'] button").await?;
+    window.shows("form[data-api$='/lock/acquire'] output", "fencing_token").await
+}
+
+async fn hanging_member(window: &Window, locks: &sync_cluster::Cluster) -> Result<()> {
     window.shows("#members", "locks-2").await?;
     let target = locks.target(2).await?;
     let fault = process::pause(&target).await?;

@@ -5,6 +5,8 @@ pub(super) mod admission;
 mod chart;
 #[cfg(feature = "long")]
 mod console;
+#[cfg(feature = "long")]
+mod console_outages;
 mod examples;
 mod quickstart;
 mod safe_defaults;
@@ -16,7 +18,10 @@ use super::Scenario;
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     #[cfg(feature = "long")]
     "console" = console::used, on_kind:
-        "two users with separate browsers change the same table and see a member hang";
+        "two users with separate browsers change the same table, see a blocker and a hanging member, and run a curl command";
+    #[cfg(feature = "long")]
+    "console-outages" = console_outages::run, on_kind:
+        "the console shows a killed primary and a member that is down; a read-only one refuses changes, and a new token ends its sessions";
     "quickstart" = quickstart::first_kind:
         "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
     "quickstart-other-kinds" = quickstart::other_kinds:

@@ -172,13 +172,13 @@ async fn opens_and_closes<K: HttpKind>(cluster: &Subject<K>) -> Result<()> {
 }
 
 /// Runs commands as in a pod: the names of Services resolve, and the keys of a Secret are variables.
-struct Shell {
+pub(super) struct Shell {
     stage: Stage,
     hosts: NamedTempFile,
 }
 
 impl Shell {
-    async fn new(stage: &Stage, services: &[&str]) -> Result<Self> {
+    pub(super) async fn new(stage: &Stage, services: &[&str]) -> Result<Self> {
         let mut lines = String::new();
         for service in services {
             writeln!(lines, "{} {service}.{}.svc", stage.service_address(service).await?, stage.namespace)?;
@@ -190,7 +190,7 @@ impl Shell {
     }
 
     /// Returns the output, which contains `wanted`. The key `redis-uri` is the variable `REDIS_URI`.
-    async fn prints(&self, secret: &str, script: &str, wanted: &str) -> Result<String> {
+    pub(super) async fn prints(&self, secret: &str, script: &str, wanted: &str) -> Result<String> {
         let secret = self.stage.api::<Secret>().get(secret).await?;
         until(&format!("{wanted:?} from {script}"), ROUTE_DEADLINE, async || {
             let mut bash = Command::new("unshare")

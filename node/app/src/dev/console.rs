@@ -12,7 +12,9 @@ use futures::FutureExt;
 use futures::future::join_all;
 use jiff::Timestamp;
 use quartet_client::database::{self, Role, Topology};
+use quartet_client::moves::{SHARD_IDS, shard_name};
 use quartet_client::preview::Preview;
+use quartet_client::sharding::Source;
 use quartet_console::fleet::{
     Database, Detail, Endpoint, Fleet, Instance, Member, Members, Resource, S3Login, Shard, Sharded, Summary,
     Table, Usage,
@@ -26,7 +28,7 @@ use super::{Started, local, token};
 use history::History;
 
 const PORT: u16 = 8080;
-const EVERY: Duration = Duration::from_secs(1);
+const EVERY: Duration = Duration::from_millis(500);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(2);
 /// The samples' namespace.
@@ -59,16 +61,35 @@ pub(super) struct Shown {
     name: String,
     created_at: Timestamp,
     detail: Detail,
-    /// Number of members.
-    members: usize,
     /// URL of a database's topology.
     topology: String,
     /// The key of a StorageCluster that serves S3.
     pub(super) s3: Option<S3Login>,
     /// The address of a SyncCluster for Redis clients.
     pub(super) redis: Option<SocketAddr>,
-    /// The preview of a database's move.
-    pub(super) preview: watch::Sender<Option<Preview>>,
+    pub(super) database: watch::Sender<DatabaseState>,
+}
+
+/// What `dev` knows about its database, besides the topology.
+#[derive(Clone, Default)]
+pub(super) struct DatabaseState {
+    /// The generation of shards that serves. In a move, the topology has the next one a moment earlier.
+    pub(super) serving: u32,
+    /// The instances of all generations that run.
+    pub(super) instances: Vec<quartet_postgres::Options>,
+    /// The preview of a move.
+    pub(super) preview: Option<Preview>,
+}
+
+impl DatabaseState {
+    /// The generation whose shards the topology lists.
+    fn generation(&self, topology: &Topology) -> u32 {
+        let is_listed = |address: &str| {
+            topology.shards.iter().flat_map(|shard| &shard.instances).any(|listed| listed.address == address)
+        };
+        let listed = self.instances.iter().find(|instance| is_listed(&instance.address));
+        listed.map_or(self.serving, |instance| instance.shard / SHARD_IDS)
+    }
 }
 
 impl Console {
@@ -130,16 +151,15 @@ pub(super) async fn is_ready(http: &reqwest::Client, member: &Member) -> bool {
 }
 
 impl Shown {
-    fn new(name: &str, members: usize, detail: Detail, topology: String) -> Self {
+    fn new(name: &str, detail: Detail, topology: String) -> Self {
         Self {
             name: name.to_owned(),
             created_at: Timestamp::now(),
             detail,
-            members,
             topology,
             s3: None,
             redis: None,
-            preview: watch::Sender::new(None),
+            database: watch::Sender::default(),
         }
     }
 
@@ -148,7 +168,6 @@ impl Shown {
         let clients = members.first().map(|member| member.url.clone()).unwrap_or_default();
         Self::new(
             name,
-            members.len(),
             detail(Members { clients, members, credentials: quartet_client::Credentials::default() }),
             String::new(),
         )
@@ -168,15 +187,16 @@ impl Shown {
         let table = settings.tables.first();
         let table = table.map(|table| Table { name: table.table.clone(), column: table.column.clone() });
         let apply_delay_ms = spec.apply_delay_ms();
-        let instances = usize::from(spec.shards) * usize::from(spec.instances());
+        let reads_from_replicas = settings.reads.from == Source::Replica;
         let topology = access.members.first().map(|member| format!("http://{member}")).unwrap_or_default();
         let routers = vec![Member { name: format!("{}-router-0", spec.name), url: topology.clone() }];
-        let detail = Sharded { shards: Vec::new(), routers, table, apply_delay_ms, database };
-        Self::new(&spec.name, instances, Detail::ShardedDatabase(detail), topology)
+        let detail =
+            Sharded { shards: Vec::new(), routers, table, apply_delay_ms, reads_from_replicas, database };
+        Self::new(&spec.name, Detail::ShardedDatabase(detail), topology)
     }
 
     fn summary(&self, data: &Path) -> Summary {
-        let mut summary = Summary { preview: self.preview.borrow().clone(), ..Summary::default() };
+        let mut summary = Summary { preview: self.database.borrow().preview.clone(), ..Summary::default() };
         let mut addresses = Vec::new();
         match &self.detail {
             Detail::SyncCluster(members) => addresses.push(("HTTP, SQS", members.clients.clone())),
@@ -204,7 +224,7 @@ impl Shown {
 
     async fn now(&self, http: &reqwest::Client, data: &Path, history: &mut History) -> Resource {
         let mut detail = self.detail.clone();
-        let (ready, why) = match &mut detail {
+        let (ready, all, why) = match &mut detail {
             Detail::SyncCluster(Members { members, .. })
             | Detail::StorageCluster(Members { members, .. }) => {
                 let asked = join_all(members.iter().map(|member| is_ready(http, member))).await;
@@ -213,11 +233,19 @@ impl Shown {
                 }
                 let away = members.iter().zip(asked).filter(|(_, ready)| !ready);
                 let away: Vec<_> = away.map(|(member, _)| member.name.as_str()).collect();
-                (members.len() - away.len(), format!("Not ready: {}", away.join(", ")))
+                (members.len() - away.len(), members.len(), format!("Not ready: {}", away.join(", ")))
             }
             Detail::ShardedDatabase(sharded) => {
                 let topology = database::topology(http, &self.topology).await.unwrap_or_default();
-                sharded.shards = shards(&self.name, &topology);
+                let state = self.database.borrow().clone();
+                let generation = state.generation(&topology);
+                sharded.shards = shards(&self.name, generation, &topology);
+                let serving: Vec<_> = state
+                    .instances
+                    .iter()
+                    .filter(|instance| instance.shard / SHARD_IDS == generation)
+                    .collect();
+                observe_crashes(history, &self.name, &serving);
                 observe_shards(history, &sharded.shards);
                 let instances = sharded.shards.iter().flat_map(|shard| &shard.instances);
                 let ready = instances.filter(|instance| is_running(instance)).count();
@@ -227,18 +255,22 @@ impl Shown {
                     format!("Shard {} has no primary: {message}", shard.shard)
                 });
                 let why: Vec<_> = why.collect();
-                (ready, if why.is_empty() { "Some instances do not run.".into() } else { why.join(" ") })
+                (
+                    ready,
+                    serving.len(),
+                    if why.is_empty() { "Some instances do not run.".into() } else { why.join(" ") },
+                )
             }
-            Detail::GaleraCluster(_) => (0, String::new()),
+            Detail::GaleraCluster(_) => (0, 0, String::new()),
         };
-        let is_ready = ready == self.members && ready > 0;
+        let is_ready = ready == all && ready > 0;
         Resource {
             namespace: NAMESPACE.into(),
             name: self.name.clone(),
             ready: is_ready,
             reason: if is_ready { "Ready" } else { "MembersUnready" }.into(),
             message: if is_ready { String::new() } else { why },
-            members: format!("{ready}/{}", self.members),
+            members: format!("{ready}/{all}"),
             version: env!("CARGO_PKG_VERSION").into(),
             created_at: Some(self.created_at),
             backups: None,
@@ -255,6 +287,16 @@ impl Shown {
 
 fn is_running(instance: &Instance) -> bool {
     instance.role != "Stopped"
+}
+
+/// A server can be back before the topology has noticed its crash.
+fn observe_crashes(history: &mut History, name: &str, instances: &[&quartet_postgres::Options]) {
+    for instance in instances {
+        if let Some(crash) = instance.backups.journal().report().last_failure {
+            let name = format!("{name}-{}-{}", shard_name(instance.shard), instance.ordinal);
+            history.observe_crash(&name, crash.at, crash.message);
+        }
+    }
 }
 
 fn observe_shards(history: &mut History, shards: &[Shard]) {
@@ -283,17 +325,22 @@ fn disk_usage(data: &Path) -> Option<Usage> {
     Some(Usage { what: "Disk".into(), member: "this machine".into(), percent })
 }
 
-fn shards(name: &str, topology: &Topology) -> Vec<Shard> {
+fn shards(name: &str, generation: u32, topology: &Topology) -> Vec<Shard> {
     let shard = |shard: &database::Shard| {
-        let name = format!("{name}-shard-{}", shard.shard);
+        let name = format!("{name}-{}", shard_name(generation * SHARD_IDS + shard.shard));
         let newest = shard.instances.iter().map(|instance| instance.received).max().unwrap_or_default();
         let instance = |instance: &database::Instance| Instance {
             name: format!("{name}-{}", instance.ordinal),
             role: format!("{:?}", instance.role),
             received: Some(instance.received.to_string()),
-            // A server that does not run has no position.
-            lag_bytes: (instance.role != Role::Stopped && instance.received.0 > 0)
-                .then(|| newest.0 - instance.received.0),
+            lag_bytes: match instance.role {
+                Role::Primary => Some(0),
+                Role::Standby if instance.replayed.0 > 0 => {
+                    Some(newest.0.saturating_sub(instance.replayed.0))
+                }
+                // A server that does not run has no position.
+                Role::Standby | Role::Stopped => None,
+            },
         };
         Shard {
             primary: shard.primary.map(|ordinal| format!("{name}-{ordinal}")),
@@ -310,18 +357,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stopped_instance_has_no_lag() {
-        let instance = |role: &str, received: &str| {
+    fn the_lag_is_what_a_running_replica_has_not_applied() {
+        let instance = |role: &str, received: &str, replayed: &str| {
             serde_json::json!({"ordinal": 0, "address": "", "role": role, "timeline": 1, "received": received,
-                "replayed": received, "streaming": false, "heardMsAgo": 0})
+                "replayed": replayed, "streaming": false, "heardMsAgo": 0})
         };
-        let instances =
-            [instance("primary", "0/20"), instance("standby", "0/10"), instance("stopped", "0/0")];
+        let instances = [
+            instance("primary", "0/20", "0/0"),
+            instance("standby", "0/20", "0/10"),
+            instance("stopped", "0/0", "0/0"),
+        ];
         let topology = serde_json::json!({"shards": [{"shard": 0, "term": 1, "instances": instances}]});
 
-        let shown = shards("store", &serde_json::from_value(topology).unwrap());
+        let shown = shards("store", 2, &serde_json::from_value(topology).unwrap());
         let lags: Vec<_> = shown[0].instances.iter().map(|instance| instance.lag_bytes).collect();
         assert_eq!(lags, [Some(0), Some(16), None]);
+        assert_eq!(shown[0].instances[0].name, "store-g2-0-0");
     }
 
     #[test]

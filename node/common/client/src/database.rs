@@ -31,6 +31,33 @@ pub const ROUTER_CHECK_INTERVAL: &str = "1999ms";
 /// On the authenticated port of a router: GET returns [`Reachability`].
 pub const REACHABILITY_PATH: &str = "/v1/reachability";
 
+/// A session of the console, which routers know by its `application_name`. It is in no metric and no preview of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsoleSession {
+    Ordinary,
+    /// With `reads.from: replica`, it runs `quartet.activity` on the replica of each shard that has this position among
+    /// the running ones, whatever its lag. Older routers use the primaries.
+    AtReplica(usize),
+}
+
+impl ConsoleSession {
+    const NAME: &str = "quartet-console";
+
+    pub fn of(application_name: &str) -> Option<Self> {
+        match application_name.strip_prefix(Self::NAME)? {
+            "" => Some(Self::Ordinary),
+            rest => rest.strip_prefix(" replica ")?.parse().ok().map(Self::AtReplica),
+        }
+    }
+
+    pub fn application_name(self) -> String {
+        match self {
+            Self::Ordinary => Self::NAME.to_owned(),
+            Self::AtReplica(position) => format!("{} replica {position}", Self::NAME),
+        }
+    }
+}
+
 /// Major versions of PostgreSQL. The first is the default.
 pub const VERSIONS: [&str; 3] = ["15", "17", "18"];
 

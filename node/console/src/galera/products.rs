@@ -10,10 +10,10 @@ use quartet_serve::body::{self, Body};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{PageData, connect, failure};
+use super::{close, connect, failure, member_name};
 use crate::api::{Failure, TIMEOUT, detail};
 use crate::fleet::{Galera, Resource};
-use crate::live::Search;
+use crate::live::View;
 use crate::page::{self, TableRow, table};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS products (\
@@ -27,13 +27,21 @@ const NO_TABLE: [u16; 2] = [1146, 1046];
 const ROWS: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Product {
+struct Product {
     id: u64,
     name: String,
     price: String,
     stock: u32,
     /// Increases with each change.
     version: u32,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct SeenProducts {
+    /// Member that answered this request.
+    current_node: String,
+    /// None if there is no table yet.
+    products: Option<Vec<Product>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -67,37 +75,40 @@ impl Given {
     }
 }
 
-/// None if there is no table yet.
-pub(super) async fn list(mut conn: Conn, galera: &Galera) -> Result<Option<Vec<Product>>, Failure> {
+/// The newest products whose names contain `wanted`.
+pub(super) async fn list(galera: &Galera, wanted: &str) -> Result<SeenProducts, Failure> {
+    let mut conn = connect(galera).await?;
     let reading = async move {
         conn.query_drop(AWAIT_COMMITTED).await.map_err(failure)?;
-        select(conn).await
+        select(conn, wanted).await
     };
     match tokio::time::timeout(TIMEOUT, reading).await {
         Ok(products) => products,
-        // A long ALTER TABLE holds up such reads, and the page must still show that statement.
-        Err(_) => select(connect(galera).await?).await,
+        // A long ALTER TABLE holds up such reads.
+        Err(_) => select(connect(galera).await?, wanted).await,
     }
 }
 
-async fn select(mut conn: Conn) -> Result<Option<Vec<Product>>, Failure> {
+async fn select(mut conn: Conn, wanted: &str) -> Result<SeenProducts, Failure> {
+    let current_node = member_name(&mut conn).await?;
     let read = format!(
-        "SELECT id, name, CAST(price AS CHAR), stock, version FROM products ORDER BY id DESC LIMIT {ROWS}"
+        "SELECT id, name, CAST(price AS CHAR), stock, version FROM products WHERE INSTR(name, ?) > 0 \
+         ORDER BY id DESC LIMIT {ROWS}"
     );
     let product = |(id, name, price, stock, version)| Product { id, name, price, stock, version };
-    let products = conn.query_map(read, product).await;
-    // Closes the connection in the background.
-    tokio::spawn(conn.disconnect());
+    let products = conn.exec_map(read, (wanted,), product).await;
+    close(conn);
 
-    match products {
-        Ok(products) => Ok(Some(products)),
-        Err(mysql_async::Error::Server(error)) if NO_TABLE.contains(&error.code) => Ok(None),
-        Err(error) => Err(failure(error)),
-    }
+    let products = match products {
+        Ok(products) => Some(products),
+        Err(mysql_async::Error::Server(error)) if NO_TABLE.contains(&error.code) => None,
+        Err(error) => return Err(failure(error)),
+    };
+    Ok(SeenProducts { current_node, products })
 }
 
 async fn connect_for_change(resource: Resource) -> Result<Conn, Failure> {
-    let mut conn = connect(&detail!(resource, GaleraCluster)).await?;
+    let mut conn = connect(detail!(resource, GaleraCluster)).await?;
     conn.query_drop(AWAIT_COMMITTED).await.map_err(failure)?;
     Ok(conn)
 }
@@ -161,7 +172,13 @@ pub(super) fn form(resource: &Resource) -> Markup {
     }
 }
 
-pub(super) fn shown(seen: &PageData, path: &str, search: &Search, write: bool) -> Markup {
+pub(super) async fn section(view: View) -> Result<Markup, Failure> {
+    let wanted = view.search.q.trim();
+    let seen = list(detail!(view.resource, GaleraCluster), wanted).await?;
+    Ok(shown(&seen, &view.resource.path(), wanted, view.api.write))
+}
+
+fn shown(seen: &SeenProducts, path: &str, wanted: &str, write: bool) -> Markup {
     let Some(products) = &seen.products else {
         return html! {
             section #no-products {
@@ -171,8 +188,6 @@ pub(super) fn shown(seen: &PageData, path: &str, search: &Search, write: bool) -
             }
         };
     };
-    let wanted = search.q.trim().to_lowercase();
-    let found = products.iter().filter(|product| product.name.to_lowercase().contains(&wanted));
     let row = |product: &Product| {
         let cells = html! {
             td { b { (product.name) } }
@@ -190,19 +205,19 @@ pub(super) fn shown(seen: &PageData, path: &str, search: &Search, write: bool) -
         };
         TableRow::new(product.id, cells)
     };
-    let rows: Vec<_> = found.map(row).collect();
+    let rows: Vec<_> = products.iter().map(row).collect();
     let heads = ["Name", "Price", "Stock", ""];
     let heads = if write { &heads[..] } else { &heads[..3] };
     html! {
         section #products {
             h2 { "Products " (badge(seen)) }
-            (table(heads, &rows, "There are no products."))
+            (table(heads, &rows, &page::nothing("products", wanted)))
             @if products.len() == ROWS { p.quiet { "The newest " (page::number(ROWS as u64)) " are shown." } }
         }
     }
 }
 
-fn badge(seen: &PageData) -> Markup {
+fn badge(seen: &SeenProducts) -> Markup {
     html! { span.tag #current-node title="The member that answered this request" { "Current Node: " (seen.current_node) } }
 }
 

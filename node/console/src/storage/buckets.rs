@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::s3::{self, Bucket, Entries, Object, Usage};
 use crate::api::{Api, Failure, detail};
 use crate::fleet::{Resource, S3Login};
-use crate::live::Search;
+use crate::live::{Search, View};
 use crate::page::{self, TableRow, bytes, number, table};
 
 /// The size of each bucket takes a request, with every update of a page. So only the first buckets are measured.
@@ -78,11 +78,18 @@ pub(super) fn find<'a>(buckets: &'a [Bucket], name: &str) -> Result<&'a Bucket, 
 }
 
 pub(super) fn connect(api: &Api, resource: Resource) -> Result<(reqwest::Client, S3Login), Failure> {
+    let http = api.http_of(detail!(resource, StorageCluster))?;
     let login = resource.s3.ok_or_else(|| Failure::Unavailable("The console has no key for S3.".into()))?;
-    Ok((api.http_of(&detail!(resource, StorageCluster))?, login))
+    Ok((http, login))
 }
 
-pub(super) fn list(listing: &Listing, page: &str) -> Markup {
+pub(super) async fn section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+    let http = api.http_of(detail!(resource, StorageCluster))?;
+    let listing = load(&http, resource.s3.as_ref(), &Search::default()).await;
+    Ok(listing.map(|listing| list(&listing, &resource.path())).unwrap_or_default())
+}
+
+fn list(listing: &Listing, page: &str) -> Markup {
     let link = |bucket: &str| format!("{page}?bucket={}", in_url(bucket));
     let row = |bucket: &Bucket| {
         let cells = html! {
@@ -109,9 +116,9 @@ pub(super) fn list(listing: &Listing, page: &str) -> Markup {
 }
 
 /// The page of a bucket.
-pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let search = Search { folder: Some(search.folder.clone().unwrap_or_default()), ..search.clone() };
-    let (page, (http, login)) = (resource.path(), connect(api, resource)?);
+pub(crate) async fn content(View { api, resource, search, .. }: View) -> Result<Markup, Failure> {
+    let search = Search { folder: Some(search.folder.clone().unwrap_or_default()), ..search };
+    let (page, (http, login)) = (resource.path(), connect(&api, resource)?);
     Ok(bucket(&load(&http, Some(&login), &search).await.unwrap_or_default(), &page, &search, api.write))
 }
 
@@ -157,7 +164,7 @@ fn bucket(listing: &Listing, page: &str, search: &Search, write: bool) -> Markup
                     " / " a href=(link(&folder[..=end])) { (label(folder[..end].rsplit('/').next().unwrap_or_default(), "")) }
                 }
             }
-            (table(heads, &rows, "There are no objects."))
+            (table(heads, &rows, &page::nothing("objects", &search.q)))
             p.pages {
                 @if search.after.is_some() { a href=(first) { "First page" } }
                 @if let Some(next) = next { a href={ (first) "&after=" (in_url(next)) } { "Next page" } }

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
-use axum::http::header::CONTENT_LENGTH;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use futures::StreamExt;
@@ -12,6 +12,9 @@ use super::buckets::{connect, find};
 use super::s3;
 use crate::api::{Failure, Shared};
 use crate::fleet::Resource;
+
+/// Browsers and curl send these types if they do not know the right one.
+const UNKNOWN_TYPES: [&str; 2] = ["application/octet-stream", "application/x-www-form-urlencoded"];
 
 #[derive(Deserialize)]
 pub(super) struct Upload {
@@ -37,14 +40,29 @@ pub(super) async fn upload(
     let (http, login) = connect(&api, resource)?;
     let buckets = s3::buckets(&http, &login).await?;
     let (bucket, mut body) = (find(&buckets, &bucket)?, body.into_data_stream());
+
+    let mut kept = HeaderMap::from_iter([(CONTENT_LENGTH, length.clone())]);
+    let mut content_type = headers
+        .get(CONTENT_TYPE)
+        .filter(|sent| !UNKNOWN_TYPES.iter().any(|unknown| sent == unknown))
+        .cloned();
+    if replace && content_type.is_none() {
+        content_type = match s3::object(&http, &login, Method::HEAD, bucket, &key).await {
+            Ok(replaced) => replaced.headers().get(CONTENT_TYPE).cloned(),
+            Err(Failure::NotFound(_)) => None,
+            Err(failure) => return Err(failure),
+        };
+    }
+    if let Some(content_type) = content_type {
+        kept.insert(CONTENT_TYPE, content_type);
+    }
+
     if !replace
         && s3::objects(&http, &login, bucket, &key, "", "").await?.objects.iter().any(|it| it.key == key)
     {
         // Browsers read the answer only when they have sent everything.
         while let Some(Ok(_)) = body.next().await {}
-    } else if s3::put(&http, &login, bucket, &key, (length, reqwest::Body::wrap_stream(body)), replace)
-        .await?
-    {
+    } else if s3::put(&http, &login, bucket, &key, (kept, reqwest::Body::wrap_stream(body)), replace).await? {
         return Ok(StatusCode::CREATED);
     }
     Err(Failure::Conflict(format!("{key} already exists in the bucket {}.", bucket.name)))

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use quartet_client::storage::s3::S3Key;
 use quartet_input::text::in_url;
-use reqwest::header::{CONTENT_LENGTH, HeaderValue, IF_NONE_MATCH};
+use reqwest::header::{HeaderMap, IF_NONE_MATCH};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -167,12 +167,11 @@ pub(super) async fn put(
     login: &S3Login,
     bucket: &Bucket,
     key: &str,
-    (length, body): (&HeaderValue, reqwest::Body),
+    (headers, body): (HeaderMap, reqwest::Body),
     replace: bool,
 ) -> Result<bool, Failure> {
     let target = path(bucket, key);
-    let request =
-        signed(http, login, Method::PUT, &target, "UNSIGNED-PAYLOAD").header(CONTENT_LENGTH, length);
+    let request = signed(http, login, Method::PUT, &target, "UNSIGNED-PAYLOAD").headers(headers);
     let request = if replace { request } else { request.header(IF_NONE_MATCH, "*") };
     let answer = request.body(body).send().await.map_err(|error| failed(&error))?;
     if answer.status() == StatusCode::PRECONDITION_FAILED {

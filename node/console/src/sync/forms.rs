@@ -5,14 +5,15 @@ use std::time::Duration;
 use axum::http::Method;
 use maud::{Markup, html};
 use quartet_client::Credentials;
+use quartet_client::lock::WAIT_MS_MAX;
 use quartet_input::text::in_url;
 
 use crate::api::Failure;
 use crate::fleet::{Detail, Members, Resource};
 use crate::page::Frame;
 
-/// Longer than the longest wait of a form.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(70);
+/// How long a member may take for a request, besides its wait.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Operation {
     title: &'static str,
@@ -35,6 +36,13 @@ struct Field {
     label: &'static str,
     kind: Type,
     value: &'static str,
+    is_required: bool,
+}
+
+impl Field {
+    const fn required(self, is_required: bool) -> Self {
+        Self { is_required, ..self }
+    }
 }
 
 enum Type {
@@ -45,11 +53,11 @@ enum Type {
 }
 
 const fn text(name: &'static str, label: &'static str, value: &'static str) -> Field {
-    Field { name, label, kind: Type::Text, value }
+    Field { name, label, kind: Type::Text, value, is_required: true }
 }
 
 const fn number(name: &'static str, label: &'static str, value: &'static str) -> Field {
-    Field { name, label, kind: Type::Number, value }
+    Field { name, label, kind: Type::Number, value, is_required: false }
 }
 
 /// A click on an unchanged form must not touch a lock, queue or key of an application.
@@ -60,15 +68,20 @@ const TOKEN: Field = number("fencing_token", "Fencing token", "");
 const TTL: Field = number("ttl_ms", "Expires after (ms)", "30000");
 const WAIT: Field = number("wait_ms", "Wait (ms)", "");
 const QUEUE: Field = text("queue", "Queue", EXAMPLE);
-const BODY: Field = text("body", "Text", "hello");
+const BODY: Field = text("body", "Text", "hello").required(false);
 const MAX: Field = number("max", "Maximum number", "1");
 const VISIBILITY: Field = number("visibility_timeout_ms", "New timeout (ms)", "15000");
 const MESSAGE: Field = text("msg_id", "Message", "");
 const RECEIPT: Field = text("receipt", "Receipt", "");
 const KEY: Field = text("key", "Key", EXAMPLE);
-const VALUE: Field = text("value", "Value", "hello");
-const MODE: Field =
-    Field { name: "mode", label: "Mode", kind: Type::Choice(&["exclusive", "shared"]), value: "exclusive" };
+const VALUE: Field = text("value", "Value", "hello").required(false);
+const MODE: Field = Field {
+    name: "mode",
+    label: "Mode",
+    kind: Type::Choice(&["exclusive", "shared"]),
+    value: "exclusive",
+    is_required: true,
+};
 
 const fn operation(
     title: &'static str,
@@ -81,7 +94,7 @@ const fn operation(
 
 const LOCKS: [Operation; 5] = [
     operation("Acquire", "POST", "lock/acquire", &[RESOURCE, OWNER, MODE, TTL, WAIT]),
-    operation("Renew", "POST", "lock/renew", &[RESOURCE, OWNER, TOKEN, TTL]),
+    operation("Renew", "POST", "lock/renew", &[RESOURCE, OWNER, TOKEN.required(true), TTL]),
     operation("Release", "POST", "lock/release", &[RESOURCE, OWNER, TOKEN]),
     operation("Show", "GET", "lock", &[RESOURCE]),
     operation("Release all locks of an owner", "DELETE", "lock/owner/{owner}", &[OWNER])
@@ -104,6 +117,12 @@ const CACHE: [Operation; 3] = [
     operation("Get", "GET", "cache/get", &[KEY]),
     operation("Delete", "POST", "cache/delete", &[KEY]).asks("Delete the value of {key}?"),
 ];
+
+/// How long to wait for the answer to a request with this body.
+pub(super) fn timeout(body: &[u8]) -> Duration {
+    let request: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    TIMEOUT + Duration::from_millis(request["wait_ms"].as_u64().unwrap_or(0).min(WAIT_MS_MAX))
+}
 
 /// The path for a member, if a form can send this request. `path` is decoded, so a name in it is encoded again.
 pub(super) fn encoded_path(method: &Method, path: &str) -> Result<String, Failure> {
@@ -138,6 +157,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     let forms = html! {
         section.try {
             h2 { "Try it" }
+            @if let Some(help) = curl_help(resource, &members.credentials) { p.quiet #curl-help { (help) } }
             div.groups { (group("Locks", &LOCKS)) (group("Queues", &QUEUES)) (group("Cache", &CACHE)) }
         }
     };
@@ -164,13 +184,22 @@ fn curl_options(Credentials { ca, token }: &Credentials) -> String {
     format!("{ca}{token}")
 }
 
-fn input(Field { name, label, kind, value }: &Field) -> Markup {
+fn curl_help(resource: &Resource, Credentials { ca, token }: &Credentials) -> Option<Markup> {
+    token.as_ref()?;
+    Some(html! {
+        "Run the curl commands in a pod. Set " code { "TOKEN" } " to the key " code { "token" }
+        " of a Secret such as " code { (resource.name) "-token-app" }
+        @if ca.is_some() { ", and save its key " code { "ca.crt" } " as a file with that name" } "."
+    })
+}
+
+fn input(Field { name, label, kind, value, is_required }: &Field) -> Markup {
     html! {
         label {
             (label)
             @match kind {
-                Type::Text => input name=(name) value=(value) autocomplete="off" autocapitalize="off" spellcheck="false";,
-                Type::Number => input name=(name) value=(value) inputmode="numeric" pattern="[0-9]*" data-number
+                Type::Text => input name=(name) value=(value) required[*is_required] autocomplete="off" autocapitalize="off" spellcheck="false";,
+                Type::Number => input name=(name) value=(value) required[*is_required] inputmode="numeric" pattern="[0-9]*" data-number
                     title="A whole number" autocomplete="off";,
                 Type::Choice(choices) => select name=(name) { @for choice in *choices { option { (choice) } } },
             }
@@ -181,6 +210,13 @@ fn input(Field { name, label, kind, value }: &Field) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_console_waits_longer_than_the_request() {
+        assert!(timeout(br#"{"wait_ms": 120000}"#) > Duration::from_mins(2));
+        assert!(timeout(br#"{"wait_ms": 18446744073709551615}"#) < Duration::from_hours(1));
+        assert_eq!(timeout(b""), TIMEOUT);
+    }
 
     #[test]
     fn only_requests_of_forms_are_forwarded() {

@@ -1,17 +1,19 @@
 //! The queues of a SyncCluster, with their rates and how full they are.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use quartet_client::queue::QueueStatus;
+use quartet_client::queue::{DEAD_LETTER_ENDING, QueueStatus};
 use serde::{Deserialize, Serialize};
 
+use super::lists::ReadList;
 use super::{ROWS, contains};
-use crate::api::{Api, TIMEOUT};
-use crate::fleet::Member;
+use crate::api::{Api, Failure, TIMEOUT, detail};
+use crate::fleet::{Member, Members};
+use crate::live::View;
 use crate::page::{self, TableRow, number, table};
 
 /// A rate is the mean between two samples that are so far apart.
@@ -75,8 +77,9 @@ impl QueueSamples {
     }
 }
 
-pub(super) async fn load(api: &Api, http: &reqwest::Client, members: &[Member]) -> QueueLoad {
-    let each = members.iter().map(|Member { url, .. }| async move {
+pub(super) async fn load(api: &Api, cluster: &Members) -> QueueLoad {
+    let Ok(http) = &api.http_of(cluster) else { return QueueLoad::default() };
+    let each = cluster.members.iter().map(|Member { url, .. }| async move {
         let answer = http.get(format!("{url}/queues/traffic")).timeout(TIMEOUT).send().await.ok()?;
         let Counted { max_bytes, queues } = answer.json().await.ok()?;
         Some((max_bytes, api.queue_samples.rates(url, queues, Instant::now())))
@@ -95,10 +98,47 @@ pub(super) async fn load(api: &Api, http: &reqwest::Client, members: &[Member]) 
     load
 }
 
-pub(super) fn content(queues: &[QueueStatus], load: &QueueLoad, wanted: &str) -> Markup {
+/// The queues with the most dead messages come first, and then those with the longest backlog.
+pub(super) async fn read(
+    api: &Api,
+    cluster: &Members,
+    wanted: &str,
+) -> Result<ReadList<QueueStatus>, Failure> {
+    let mut queues = ReadList::<QueueStatus>::read(api, cluster, wanted).await?;
+
+    // Members do not list a queue whose messages are all dead, only its dead-letter queue.
+    let listed = names(&queues.items);
+    let mut all_dead = Vec::new();
+    for dead in &queues.items {
+        if let Some(name) = dead.queue.strip_suffix(DEAD_LETTER_ENDING).filter(|name| !listed.contains(name))
+        {
+            let dead_lettered = dead.ready + dead.in_flight + dead.delayed;
+            all_dead.push(QueueStatus { queue: name.to_owned(), dead_lettered, ..QueueStatus::default() });
+        }
+    }
+    queues.items.extend(all_dead.into_iter().filter(|queue| queue.dead_lettered > 0));
+
+    queues.items.sort_by_key(|queue| std::cmp::Reverse((queue.dead_lettered, queue.ready)));
+    Ok(queues)
+}
+
+fn names(queues: &[QueueStatus]) -> BTreeSet<&str> {
+    queues.iter().map(|queue| queue.queue.as_str()).collect()
+}
+
+pub(super) async fn section(view: View) -> Result<Markup, Failure> {
+    let cluster = detail!(view.resource, SyncCluster);
+    let wanted = view.search.q.trim();
+    let (queues, load) = tokio::join!(read(&view.api, cluster, wanted), load(&view.api, cluster));
+    Ok(content(&queues?, &load, wanted))
+}
+
+fn content(list: &ReadList<QueueStatus>, load: &QueueLoad, wanted: &str) -> Markup {
+    let queues = &list.items;
+    let listed = names(queues);
     // A queue whose consumers keep up is often empty.
     let busy = load.queue_rates.iter().flat_map(BTreeMap::keys);
-    let empty = busy.filter(|name| queues.iter().all(|it| it.queue != **name));
+    let empty = busy.filter(|name| list.is_whole && !listed.contains(name.as_str()));
     let empty: Vec<_> =
         empty.map(|name| QueueStatus { queue: name.clone(), ..QueueStatus::default() }).collect();
     let found: Vec<_> = queues.iter().chain(&empty).filter(|queue| contains(&queue.queue, wanted)).collect();
@@ -128,8 +168,8 @@ pub(super) fn content(queues: &[QueueStatus], load: &QueueLoad, wanted: &str) ->
     html! {
         section #queues {
             h2 { "Queues" }
-            (table(&heads, &rows, "There are no messages."))
-            (page::shown(rows.len(), found.len() as u64, "queues"))
+            (table(&heads, &rows, &page::nothing("queues with messages", wanted)))
+            (list.remainder(rows.len(), found.len()))
         }
     }
 }
@@ -155,9 +195,8 @@ mod tests {
     fn a_queue_shows_how_full_it_is_and_an_empty_one_its_rates() {
         let rates = [("busy".to_owned(), Messages { published: 2.5, delivered: 7.0 })].into();
         let load = QueueLoad { queue_rates: Some(rates), queue_max_bytes: Some(200) };
-        let page =
-            content(&[QueueStatus { queue: "idle".into(), bytes: 50, ..QueueStatus::default() }], &load, "")
-                .0;
+        let items = vec![QueueStatus { queue: "idle".into(), bytes: 50, ..QueueStatus::default() }];
+        let page = content(&ReadList { items, is_whole: true }, &load, "").0;
         assert!([">busy<", ">2.5<", ">7.0<", "25 % of 200 B"].iter().all(|it| page.contains(it)), "{page}");
     }
 }

@@ -3,8 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use quartet_console::fleet::{Incident, IncidentKind, Outage, OutageScope};
+
+/// An outage that is seen within this time after a crash is its result.
+const NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct History {
@@ -12,6 +15,8 @@ pub(super) struct History {
     down_since: BTreeMap<String, Option<Timestamp>>,
     /// By member.
     last_failures: BTreeMap<String, Incident>,
+    /// The time and the message of the last crash of each member.
+    crashes: BTreeMap<String, (Timestamp, String)>,
     /// The last known primary of each shard, and its term.
     primaries: BTreeMap<String, (String, u64)>,
     /// By shard.
@@ -28,10 +33,25 @@ impl History {
         }
 
         if let Some(at) = self.down_since.insert(name.to_owned(), None).flatten() {
-            let message = format!("Was down for {} s.", now.duration_since(at).as_secs());
+            let cause = self.cause(name, at).map(|cause| format!(" {cause}")).unwrap_or_default();
+            let message = format!("Was down for {} s.{cause}", now.duration_since(at).as_secs());
             let failure = Incident { at, kind: IncidentKind::Failure, pod: name.to_owned(), message };
             self.last_failures.insert(name.to_owned(), failure);
         }
+    }
+
+    pub(super) fn observe_crash(&mut self, name: &str, at: Timestamp, message: String) {
+        let known = self.crashes.insert(name.to_owned(), (at, message.clone()));
+        if known.is_none_or(|(known_at, _)| known_at != at) {
+            let failure = Incident { at, kind: IncidentKind::Failure, pod: name.to_owned(), message };
+            self.last_failures.insert(name.to_owned(), failure);
+        }
+    }
+
+    /// The crash that belongs to the member's outage since this time.
+    fn cause(&self, name: &str, since: Timestamp) -> Option<String> {
+        let (at, message) = self.crashes.get(name)?;
+        (since.duration_since(*at) < NOTICED_WITHIN).then(|| message.clone())
     }
 
     /// `dev` plans no switchovers. The new shards of a move have other primaries too, but their terms begin again.
@@ -51,7 +71,13 @@ impl History {
 
     pub(super) fn outages(&self) -> Vec<Outage> {
         let outage = |(name, since): (&String, &Option<Timestamp>)| {
-            Some(Outage { of: OutageScope::Member, pod: Some(name.clone()), since: (*since)?, cause: None })
+            let since = (*since)?;
+            Some(Outage {
+                of: OutageScope::Member,
+                pod: Some(name.clone()),
+                since,
+                cause: self.cause(name, since),
+            })
         };
         self.down_since.iter().filter_map(outage).collect()
     }

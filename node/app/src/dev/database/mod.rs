@@ -70,7 +70,7 @@ impl Database {
         let measured = Arc::new(OnceLock::new());
         let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
         let shown = Shown::database(&spec, address, &access);
-        let preview = shown.preview.clone();
+        let shown_state = shown.database.clone();
         started.shown.push(shown);
         let instances = instances::Instances {
             data: data.clone(),
@@ -116,7 +116,7 @@ impl Database {
             instances,
             mover: mover.clone(),
             inputs,
-            preview,
+            shown: shown_state,
         };
         started.serve(shards.run(settle, started.stops.clone()).inspect(move |_| drop(user)));
         let ready = async move {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use quartet_client::import;
 use quartet_client::moves::{Generations, Layout, Phase, Report};
-use quartet_client::preview::Preview;
 use quartet_postgres::Options;
 use quartet_router::Mover;
 use quartet_router::inputs::{Inputs, Requests};
@@ -19,6 +18,7 @@ use super::instances::{Instances, instance_folder};
 use super::progress::Printer;
 use super::spec::Spec;
 use crate::dev::POLL;
+use crate::dev::console::DatabaseState;
 
 const FILE: &str = "shards.json";
 
@@ -143,7 +143,7 @@ pub(super) struct Shards {
     pub(super) mover: Arc<Mover>,
     pub(super) inputs: watch::Sender<Inputs>,
     /// The console shows it.
-    pub(super) preview: watch::Sender<Option<Preview>>,
+    pub(super) shown: watch::Sender<DatabaseState>,
 }
 
 impl Shards {
@@ -165,7 +165,16 @@ impl Shards {
                 self.instances.check()?;
                 let is_importing = self.is_importing()?;
                 printer.update(&self.mover);
-                self.preview.send_replace(self.mover.preview().map(|it| it.preview));
+                self.shown.send_replace(DatabaseState {
+                    serving: self.record.serving.generation,
+                    instances: self
+                        .instances
+                        .running
+                        .values()
+                        .flat_map(|running| running.options.clone())
+                        .collect(),
+                    preview: self.mover.preview().map(|it| it.preview),
+                });
                 let mut is_stuck = false;
                 if may_move && let Some(report) = self.mover.report().await {
                     let is_current =

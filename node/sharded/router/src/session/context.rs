@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quartet_client::database::ConsoleSession;
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{Action, Statement};
@@ -17,6 +18,8 @@ pub(crate) struct Context {
     pub(super) credentials: Credentials,
     pub(super) database: String,
     pub(super) handle: Arc<Handle>,
+    /// None for the sessions of clients.
+    pub(super) console: Option<ConsoleSession>,
 }
 
 impl Context {
@@ -41,6 +44,20 @@ impl Context {
             credentials,
             database: self.database.clone(),
             handle: self.handle.clone(),
+            console: self.console,
+        }
+    }
+
+    /// False for the console, whose polling would look like the load of an application.
+    pub(super) fn is_measured(&self) -> bool {
+        self.console.is_none()
+    }
+
+    /// The position of the replicas whose activity the console wants to see.
+    pub(super) fn observed_replica(&self) -> Option<usize> {
+        match self.console {
+            Some(ConsoleSession::AtReplica(position)) => Some(position),
+            Some(ConsoleSession::Ordinary) | None => None,
         }
     }
 

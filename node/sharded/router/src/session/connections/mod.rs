@@ -280,10 +280,15 @@ impl Connections {
 
         let needed = self.written.get(&shard).copied().unwrap_or(0);
         let mut targets: Vec<Target> = self.context.router.shards.topology.shard(shard, |known| {
-            let near = known.replicas.iter().filter(|replica| {
-                replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
+            let near = known.replicas.iter().enumerate().filter(|(position, replica)| {
+                match self.context.observed_replica() {
+                    Some(observed) => *position == observed,
+                    None => {
+                        replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
+                    }
+                }
             });
-            near.map(|replica| Target {
+            near.map(|(_, replica)| Target {
                 shard,
                 role: Role::Replica,
                 term: known.term,

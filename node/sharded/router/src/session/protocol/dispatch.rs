@@ -37,7 +37,9 @@ impl Session {
         let tag = self.execute(prepared, bind, describe).await;
 
         let reach = std::mem::replace(&mut self.transaction.reach, outer_reach);
-        self.context.router.metrics.record_statement(reach, began.elapsed());
+        if self.context.is_measured() {
+            self.context.router.metrics.record_statement(reach, began.elapsed());
+        }
         // A client that retries a failed statement also runs BEGIN and ROLLBACK, which prove nothing.
         let is_query =
             prepared.statement.as_ref().is_some_and(|statement| matches!(statement.action, Action::Query));
@@ -166,6 +168,7 @@ impl Session {
         let Context { router, database, direct, .. } = &*self.context;
         if let Some(statement) =
             prepared.statement.as_ref().filter(|_| router.samples.is_on() && direct.is_none())
+            && self.context.is_measured()
         {
             let has_key = self.transaction.may_have_key();
             router.samples.record(database, &statement.text, bind, prepared.types(), has_key);

@@ -146,7 +146,7 @@ impl Session {
 
     /// Answers messages until the session ends. Returns the client if it has ended the session itself.
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<Option<Client>> {
-        let _client = Counted::new(&self.context.router.metrics.clients);
+        let _client = self.context.is_measured().then(|| Counted::new(&self.context.router.metrics.clients));
         let mut stop = std::pin::pin!(stopped(&mut stops));
         let termination = self.transaction.connections.termination.clone();
 
@@ -290,7 +290,9 @@ impl Session {
         let error = for_client(error, interrupt);
         let is_lost = matches!(error, QueryError::ConnectionLost(_));
         let code = if is_lost { transaction_lost("").code } else { error.code() };
-        self.context.router.metrics.record_error(&code);
+        if self.context.is_measured() {
+            self.context.router.metrics.record_error(&code);
+        }
         // The connections report the errors of their shards.
         if matches!(error, QueryError::Router(_)) {
             self.context.router.faults.statement_failed(home, &error);

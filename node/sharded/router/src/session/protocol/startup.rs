@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
+use quartet_client::database::ConsoleSession;
 use quartet_pgwire::{
     Backend, Frame, Frontend, NO_ENCRYPTION, Reader, SqlError, SqlState, authentication, put_text,
 };
@@ -86,7 +87,8 @@ pub(super) async fn start_session(
     credentials.options.extend(router_settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
 
     let handle = router.sessions.register(&credentials.user);
-    let context = Arc::new(Context { router, direct, credentials, database, handle });
+    let console = application_name.as_deref().and_then(ConsoleSession::of);
+    let context = Arc::new(Context { router, direct, credentials, database, handle, console });
     if replication::mode(&context.credentials).is_some() {
         let stream = async {
             let primary =

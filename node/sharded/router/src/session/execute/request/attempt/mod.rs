@@ -306,7 +306,8 @@ impl Requester<'_> {
 
     pub(crate) fn run_on(&self, only_reads: bool) -> RunOn {
         let avoids_replicas = self.attempt.as_ref().is_some_and(|attempt| attempt.avoids_replicas);
-        if only_reads && !avoids_replicas { RunOn::ReplicaAllowed } else { RunOn::Primary }
+        let suits_replicas = only_reads || self.context.observed_replica().is_some();
+        if suits_replicas && !avoids_replicas { RunOn::ReplicaAllowed } else { RunOn::Primary }
     }
 
     fn attempt(&mut self) -> &mut CatalogAttempt {
