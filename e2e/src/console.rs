@@ -8,6 +8,7 @@ mod queries;
 pub mod sessions;
 mod uploads;
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,11 +46,28 @@ pub async fn check(paths: &Paths, profile: &str) -> Result<()> {
         let window = browser.window().await?;
         let data = tempfile::tempdir()?;
         let arguments = format!("{ARGUMENTS} --data {}", data.path().display());
-        with_dev(paths, profile, "console", &arguments, Box::pin(pages(&window, paths, data.path()))).await?;
+        during_dev(paths, profile, &arguments, Box::pin(pages(&window, paths, data.path()))).await?;
 
         Box::pin(sessions::check(&window, paths, profile)).await.context("sessions")?;
         Box::pin(queries::check(&window, paths, profile)).await.context("a busy database")?;
         Box::pin(moves::check(&window, paths, profile)).await.context("a move")
+    })
+    .await
+}
+
+/// Returns when the next `dev` can take the same ports, which a killed process keeps for a moment.
+async fn during_dev(
+    paths: &Paths,
+    profile: &str,
+    arguments: &str,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    with_dev(paths, profile, "console", arguments, work).await?;
+    until("dev to end", UP_WITHIN, async || {
+        for port in [18080, 18101, 15400] {
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        }
+        Ok(())
     })
     .await
 }
@@ -99,7 +117,7 @@ async fn with_database(
         window.shows("#tables", "public.data").await?;
         work.await
     };
-    with_dev(paths, profile, "console", &arguments, Box::pin(work)).await
+    during_dev(paths, profile, &arguments, Box::pin(work)).await
 }
 
 async fn pages(window: &Window, paths: &Paths, data: &Path) -> Result<()> {

@@ -59,6 +59,7 @@ async fn many_rows(window: &Window) -> Result<()> {
 
     window.fill(".filter input", "7").await?;
     window.shows("#data tr[data-key='7']", "hello").await?;
+    window.shows_no_more("#data", "not on replicas yet").await?;
     window.fill(".filter input", "it's not there").await?;
     window.shows("#data", "No rows match").await
 }

@@ -5,9 +5,8 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use reqwest::StatusCode;
 
-use super::{CONSOLE, FEW_MEMBERS, UP_WITHIN};
+use super::{CONSOLE, FEW_MEMBERS, UP_WITHIN, during_dev};
 use crate::browser::Window;
-use crate::checks::with_dev;
 use crate::paths::Paths;
 use crate::wait::until;
 
@@ -17,8 +16,7 @@ pub(super) async fn check(window: &Window, paths: &Paths, profile: &str) -> Resu
     let data = tempfile::tempdir()?;
     // On a loopback address, the console has no login.
     let arguments = format!("{FEW_MEMBERS} --console 0.0.0.0:18080 --data {}", data.path().display());
-    with_dev(paths, profile, "console", &arguments, end_sessions(window, &data.path().join("console-token")))
-        .await
+    during_dev(paths, profile, &arguments, end_sessions(window, &data.path().join("console-token"))).await
 }
 
 async fn end_sessions(window: &Window, token_file: &Path) -> Result<()> {

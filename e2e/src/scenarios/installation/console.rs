@@ -88,9 +88,22 @@ async fn add(window: &Window, name: &str, price: &str, stock: &str) -> Result<()
 
 /// One session locks the products and does nothing, and the other one waits for it.
 async fn idle_blocker(window: &Window, shop: &galera_cluster::Cluster) -> Result<()> {
-    let hold = "BEGIN; SELECT id FROM quartet_console.products FOR UPDATE;\n\\! sleep 45";
+    shop.sql(0, "CREATE USER clerk@localhost; GRANT ALL ON quartet_console.products TO clerk@localhost")
+        .await?;
+    let statements = "BEGIN; SELECT id FROM quartet_console.products FOR UPDATE;\n\\! sleep 45";
+    let client = [
+        "mariadb",
+        "--no-defaults",
+        "--skip-ssl",
+        "--socket=/run/mysqld/mysqld.sock",
+        "--user=clerk",
+        "-e",
+        statements,
+    ];
+    let pod = shop.pod(0);
+    let hold = || shop.stage.exec(&pod, &client);
     tokio::select! {
-        ended = try_join(shop.sql(0, hold), shop.sql(0, hold)) => bail!("the page has shown no blocker: {ended:?}"),
+        ended = try_join(hold(), hold()) => bail!("the page has shown no blocker: {ended:?}"),
         shown = window.shows("#queries", "idle in transaction blocks others") => shown,
     }
 }

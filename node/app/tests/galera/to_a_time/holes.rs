@@ -8,6 +8,8 @@ use crate::bucket::{hole_after, names_object};
 /// More than fits into one object.
 const LARGE_WRITE: &str = "INSERT INTO other.later (body) SELECT REPEAT(UUID(), 30000) FROM other.seq_1_to_9";
 const SMALL_WRITE: &str = "INSERT INTO other.later () VALUES ()";
+/// Longer than a round of the search for holes. That round then waits for the bucket.
+const OUTAGE: std::time::Duration = std::time::Duration::from_secs(15);
 
 impl Life {
     /// Returns when the write is in the bucket. The recorded states do not include it.
@@ -121,7 +123,7 @@ async fn a_healthy_archive_raises_nothing() {
             _ => {
                 for fault in [Fault::Page(404), Fault::Unavailable] {
                     life.proxy.rules().always = Some(("binlog".into(), fault));
-                    life.proxy.reads_per_search(1).await;
+                    tokio::time::sleep(OUTAGE).await;
                 }
                 life.proxy.rules().always = None;
             }

@@ -127,7 +127,7 @@ pub(super) async fn run_at(
     }
 
     // Without an open transaction, the shard commits a write by itself, and `transaction/end.rs` does not see it.
-    let commits = !plan.reads && !requester.transaction.is_open();
+    let commits = !plan.reads && !requester.transaction.is_open() && connection.role == Role::Primary;
     // Code can commit only outside of a transaction block, so the router first ends its own.
     let code_may_commit = may_commit(statement)
         && requester.transaction.is_single_statement()
