@@ -1,6 +1,9 @@
 //! `spec.backup` and `spec.restore` of all kinds, and their status.
 
+use std::ops::Range;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::core::Rule;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -11,6 +14,21 @@ use crate::duration::{self, Duration};
 pub(crate) fn restore_only_at_creation() -> Rule {
     Rule::new("!has(self.restore) || has(oldSelf.restore)")
         .message("restore can be set only when the resource is created; create a new resource")
+}
+
+/// Rule of the whole resource. The members would ignore the change, and so restore other data than the spec names.
+pub(crate) fn restore_keeps_its_choice() -> Rule {
+    Rule::new(
+        "!has(oldSelf.status) || !has(oldSelf.status.restore) || !has(oldSelf.status.restore.backup) || \
+         has(oldSelf.status.restore.standby) || has(oldSelf.status.restore.completedAt) || \
+         !has(self.spec.restore) || !has(oldSelf.spec.restore) || \
+         (self.spec.restore.backup == oldSelf.spec.restore.backup && (has(self.spec.restore.time) ? \
+         has(oldSelf.spec.restore.time) && self.spec.restore.time == oldSelf.spec.restore.time : !has(oldSelf.spec.restore.time)))",
+    )
+    .message(
+        "restore.backup and restore.time cannot change after the backup was chosen; delete this resource and its volumes, \
+         and create it again",
+    )
 }
 
 /// Rule of the specs of the other kinds.
@@ -75,7 +93,8 @@ pub struct Restore {
     #[serde(default = "default_backup")]
     #[schemars(length(min = 1, max = 128))]
     pub backup: String,
-    /// GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).
+    /// GaleraCluster and ShardedDatabase: the time to restore (RFC 3339). With one shard, the restore is exact. Otherwise it
+    /// ends at the last restore point at or before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
     /// ShardedDatabase: `true` creates a standby, which replays the source's archive and serves no clients.
@@ -178,6 +197,14 @@ pub struct BackupStatus {
 }
 
 impl BackupStatus {
+    /// The period around this time that cannot be restored, because the archive has lost an object.
+    pub fn lost_period(&self, time: Timestamp) -> Option<Range<Timestamp>> {
+        let position = self.backups.iter().position(|backup| backup.completed_at.0 < time)?;
+        let start = self.backups[position].restorable_until.as_ref()?.0;
+        let end = self.backups[..position].last().map_or(Timestamp::MAX, |next| next.completed_at.0);
+        (start < time).then_some(start..end)
+    }
+
     /// The restore of a standby, until its promotion is complete.
     pub fn standby(&self) -> Option<&RestoreStatus> {
         self.restore.as_ref().filter(|restore| restore.standby && restore.completed_at.is_none())
@@ -201,6 +228,10 @@ pub struct StoredBackup {
     /// When its data was read back and checked. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<Time>,
+    /// Only if the archive after this backup has lost an object: the times between this one and the end of the next
+    /// backup cannot be restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_until: Option<Time>,
 }
 
 /// The backup that was started last.

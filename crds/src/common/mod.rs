@@ -22,7 +22,7 @@ pub use backup::{
     Addressing, Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Compression, Restore,
     RestoreStatus, ServerSideEncryption, StoredBackup,
 };
-pub(crate) use backup::{only_for_sharded_database, restore_only_at_creation};
+pub(crate) use backup::{only_for_sharded_database, restore_keeps_its_choice, restore_only_at_creation};
 pub(crate) use import::import_only_at_creation;
 pub use import::{Import, ImportDifference, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};

@@ -43,6 +43,7 @@ pub use status::{
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
     validation = common::size_never_shrinks(),
+    validation = common::restore_keeps_its_choice(),
 )]
 #[cfg_attr(test, kube(cel))]
 #[serde(rename_all = "camelCase")]

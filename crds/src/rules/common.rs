@@ -1,9 +1,9 @@
 //! Rules of all kinds.
 
 use kube::CustomResourceExt;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Validator;
+use super::{Validator, judge, object};
 use crate::{
     galera_cluster::GaleraCluster, sharded_database::ShardedDatabase, storage_cluster::StorageCluster,
     sync_cluster::SyncCluster,
@@ -31,6 +31,34 @@ fn a_volume_grows_but_never_shrinks() {
         kind.accepts_update(&size("2Gi"), &size("1Gi"));
         kind.accepts_update(&size("1024Mi"), &size("1Gi"));
         kind.refuses_update(&size("1000Mi"), &size("1Gi"), "storage.size may not shrink");
+    }
+}
+
+#[test]
+fn a_running_restore_keeps_the_backup_and_time_that_were_chosen() {
+    let resource = |backup: &str, time: Option<&str>, status: &Value| {
+        let mut spec =
+            json!({"storage": {"size": "1Gi"}, "restore": {"s3": {"bucket": "backups"}, "backup": backup}});
+        if let Some(time) = time {
+            spec["restore"]["time"] = json!(time);
+        }
+        let mut resource = object::<GaleraCluster>("demo", &spec);
+        resource["status"] = json!({"restore": status});
+        resource
+    };
+    let (time, earlier) = ("2027-01-31T14:05:00Z", "2027-01-31T14:00:00Z");
+
+    for (status, is_fixed) in [
+        (json!({"startedAt": time}), false),
+        (json!({"startedAt": time, "backup": "a"}), true),
+        (json!({"startedAt": time, "backup": "a", "completedAt": time}), false),
+    ] {
+        let old = resource("latest", Some(time), &status);
+        assert_eq!(judge::<GaleraCluster>(&old, Some(&old)), None);
+        for (backup, time) in [("latest", Some(earlier)), ("latest", None), ("b", Some(time))] {
+            let refusal = judge::<GaleraCluster>(&resource(backup, time, &status), Some(&old));
+            assert_eq!(refusal.is_some(), is_fixed, "{status}, {backup}, {time:?}: {refusal:?}");
+        }
     }
 }
 
@@ -110,7 +138,7 @@ fn nothing_in_auth_has_a_default_apart_from_the_fields_of_a_token() {
 
 #[test]
 fn a_peer_of_clients_is_addresses_or_selectors() {
-    let from = |peers: serde_json::Value| json!({"networkPolicy": {"clients": {"from": peers}}});
+    let from = |peers: Value| json!({"networkPolicy": {"clients": {"from": peers}}});
     let (block, all) = (json!({"cidr": "10.0.0.0/8"}), json!({}));
     for kind in KINDS {
         for peers in [
@@ -174,7 +202,7 @@ fn a_month_of_backups_is_not_taken_for_a_minute() {
 
 #[test]
 fn further_databases_are_listed_and_a_monitor_is_no_owner() {
-    let spec = |mut user: serde_json::Value| {
+    let spec = |mut user: Value| {
         (user["name"], user["database"]) = ("app".into(), "app".into());
         json!({"databases": [{"name": "app"}, {"name": "test_app"}], "users": [user]})
     };

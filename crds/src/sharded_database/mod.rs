@@ -47,6 +47,7 @@ const KEEPS_STREAMS: &str = "(has(self.replication.keepChangeStreams) && self.re
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
     validation = common::size_never_shrinks(),
+    validation = common::restore_keeps_its_choice(),
 )]
 #[cfg_attr(test, kube(cel))]
 #[serde(rename_all = "camelCase")]

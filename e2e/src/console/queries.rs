@@ -55,7 +55,7 @@ async fn many_rows(window: &Window) -> Result<()> {
             .await?;
     }
     window.shows("#shards", " KiB").await?;
-    window.shows("#data", "Only the newest rows").await?;
+    window.shows("#data", "Only the rows with the highest keys").await?;
 
     window.fill(".filter input", "7").await?;
     window.shows("#data tr[data-key='7']", "hello").await?;
@@ -115,7 +115,7 @@ async fn full_pool(window: &Window) -> Result<()> {
     window.open(&format!("{CONSOLE}/sharded/default/store?q=new")).await?;
     until("the blocker to be listed first", SHOW_DEADLINE, async || {
         let first = window.text(".part:not(.slow) #queries tbody tr").await?;
-        ensure!(first.contains("pg_advisory_lock(1)") && first.contains("blocks others"), "it is {first}");
+        ensure!(first.contains("idle blocks others"), "it is {first}");
         let blocked = window.text("#queries").await?.matches("blocked by").count();
         ensure!(blocked >= PLACES - 1, "{blocked} queries are blocked");
         Ok(())

@@ -163,8 +163,9 @@ async fn log_in(sharded: &Sharded, kind: ConsoleSession, options: &str) -> Resul
         config.connect_raw(stream.io, NoTls).await.map_err(|error| failure(&error))
     };
     let connected = tokio::time::timeout(2 * TIMEOUT, connecting).await;
-    let (client, connection) =
-        connected.map_err(|_| Failure::Unavailable("The routers do not respond.".into()))??;
+    let (client, connection) = connected.map_err(|_| {
+        Failure::Unavailable("No answer to the login. The routers or shard 0 may be down or busy.".into())
+    })??;
     let has_transaction_timeout =
         connection.parameter("server_version").is_some_and(|version| version >= "17");
     tokio::spawn(connection);

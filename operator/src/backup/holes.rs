@@ -13,6 +13,15 @@ pub(super) fn current<'a>(reports: &[&'a Holes], status: &BackupStatus) -> Optio
     holes.map(|(_, hole)| hole).min_by_key(|hole| hole.until)
 }
 
+/// Sets the last restorable time of each backup that a hole follows.
+pub(super) fn mark_backups(reports: &[&Holes], status: &mut BackupStatus) {
+    for backup in &mut status.backups {
+        if let Some(hole) = reports.iter().find_map(|report| report.after.get(&backup.name)) {
+            backup.restorable_until = Some(time(hole.until));
+        }
+    }
+}
+
 /// `until`: the end of the archive, if a member reports it. `may_have_hole`: the last status had a problem, and no member
 /// has checked the archive since.
 pub(super) fn set_restorable_until(
@@ -23,7 +32,11 @@ pub(super) fn set_restorable_until(
 ) {
     let last = status.restorable_until.as_ref().map(|last| last.0);
     let limits = [until.or(last), hole.map(|hole| hole.until), last.filter(|_| may_have_hole)];
-    status.restorable_until = limits.into_iter().flatten().min().map(time);
+    let until = limits.into_iter().flatten().min();
+
+    // Right after a new backup, the newest point can still lie behind the hole.
+    let before_hole = until.and_then(|until| status.lost_period(until)).map(|period| period.start);
+    status.restorable_until = before_hole.or(until).map(time);
 }
 
 /// `failure`: what else is wrong, such as the error of the backup that should pass the hole.

@@ -76,6 +76,7 @@ pub(super) fn next(
 
     let searches: Vec<_> = current().map(|(_, it)| &it.holes).collect();
     let hole = holes::current(&searches, status);
+    holes::mark_backups(&searches, status);
     let is_unsearched = catalog.is_none() || searches.iter().any(|search| search.is_pending);
     let earlier_failure =
         view.problem.clone().filter(|(reason, _)| *reason == Reason::BackupFailed && is_unsearched);
@@ -321,5 +322,6 @@ fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
         bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX),
         base: checks.base_of(&backup.name).map(str::to_owned),
         verified: checks.verified.get(&backup.name).copied().map(time),
+        restorable_until: None,
     }
 }

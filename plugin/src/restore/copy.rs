@@ -12,13 +12,13 @@ use crate::resource::{Kind, Resource};
 
 /// The fields that no copy gets, and why.
 const REMOVED: [(&str, &str); 10] = [
-    ("backup", "the copy must not write to the source's bucket"),
+    ("backup", "a second folder in the source's prefix would make `latest` ambiguous"),
     ("metadata.mysql", "it names the source's database"),
     ("import", "the copy must not follow that server"),
     ("recovery.bootstrapFrom", "it names a member of the source"),
     ("paused", "the copy must run"),
     ("hibernated", "the copy must run"),
-    ("moves", "it concerns the source's shards"),
+    ("moves.preview", "the copy has no move to preview"),
     ("tls.secretName", "that certificate has the source's host names"),
     ("service", "the copy must not take the source's addresses or host names"),
     ("writerService", "the copy must not take the source's addresses or host names"),

@@ -6,6 +6,7 @@ mod moment;
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quartet_crds::common::CommonSpec;
+use quartet_crds::conditions::Reason;
 use quartet_input::{amount, terminal};
 use serde_json::{Value, json};
 
@@ -126,7 +127,11 @@ fn restore_step(copy: &Resource) -> Result<Step> {
     let work = rows
         .iter()
         .map(|row| format!("\n{} {} {}", text(&row["task"]), text(&row["pod"]), text(&row["progress"])));
-    let work: String = work.collect();
+    let mut work: String = work.collect();
+    if copy.explain("Ready").starts_with(Reason::RestoreFailed.as_str()) {
+        work += "\nThe members keep trying. Unless you can remove the cause, delete the copy and its volumes. See \
+                 \"When a restore fails\" in docs/backups.md.";
+    }
     Ok(step(copy, copy.is_ready() && done.is_some(), done.unwrap_or_default())
         .map_continue(|why| why + &work))
 }

@@ -1,5 +1,7 @@
 //! What a restore goes back to: a time, a backup, or the newest state in the bucket.
 
+use std::ops::Range;
+
 use anyhow::{Context, Result, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use quartet_client::backup::{LATEST, parse_name};
@@ -74,6 +76,12 @@ fn ensure_restorable(source: &Resource, time: Timestamp) -> Result<()> {
         (earliest..=latest).contains(&time),
         "--time: {source} cannot be restored to {time}, but only to times from {earliest} to {latest}{later}"
     );
+    if let Some(Range { start, end }) = status.lost_period(time) {
+        bail!(
+            "--time: {source} cannot be restored to {time}, because its archive has lost an object. Choose {start} or an \
+             earlier time, or one after {end}"
+        );
+    }
     Ok(())
 }
 
@@ -137,6 +145,24 @@ mod tests {
 
         let refusal = choose(&source(Kind::Sync, &json!({})), Some(at("2027-01-31T14:05:00Z")), None);
         assert!(refusal.unwrap_err().to_string().contains("--backup"));
+    }
+
+    #[test]
+    fn a_time_behind_a_lost_object_is_refused() {
+        let mut store = source(Kind::Sharded, &json!({}));
+        store.status.backup.backups[1].restorable_until =
+            serde_json::from_value(json!("2027-01-30T12:00:00Z")).unwrap();
+
+        for time in ["2027-01-30T12:00:00Z", "2027-01-31T03:01:01Z"] {
+            assert!(choose(&store, Some(at(time)), None).is_ok(), "{time}");
+        }
+        for time in ["2027-01-30T12:00:01Z", "2027-01-31T03:01:00Z"] {
+            let refusal = choose(&store, Some(at(time)), None).unwrap_err().to_string();
+            assert!(
+                refusal.contains("12:00:00Z or an earlier time, or one after 2027-01-31T03:01:00Z"),
+                "{refusal}"
+            );
+        }
     }
 
     #[test]

@@ -765,7 +765,9 @@ spec:
                     - bucket
                     type: object
                   time:
-                    description: 'GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).'
+                    description: |-
+                      GaleraCluster and ShardedDatabase: the time to restore (RFC 3339). With one shard, the restore is exact. Otherwise it
+                      ends at the last restore point at or before this time.
                     format: date-time
                     nullable: true
                     type: string
@@ -1916,6 +1918,13 @@ spec:
                     name:
                       description: The value for `restore.backup`.
                       type: string
+                    restorableUntil:
+                      description: |-
+                        Only if the archive after this backup has lost an object: the times between this one and the end of the next
+                        backup cannot be restored.
+                      format: date-time
+                      nullable: true
+                      type: string
                     startedAt:
                       description: When the backup began.
                       format: date-time
@@ -2806,6 +2815,8 @@ spec:
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed (1GB is less than 1Gi)'
           rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))
+        - message: restore.backup and restore.time cannot change after the backup was chosen; delete this resource and its volumes, and create it again
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.restore) || !has(oldSelf.status.restore.backup) || has(oldSelf.status.restore.standby) || has(oldSelf.status.restore.completedAt) || !has(self.spec.restore) || !has(oldSelf.spec.restore) || (self.spec.restore.backup == oldSelf.spec.restore.backup && (has(self.spec.restore.time) ? has(oldSelf.spec.restore.time) && self.spec.restore.time == oldSelf.spec.restore.time : !has(oldSelf.spec.restore.time)))'
     served: true
     storage: true
     subresources:

@@ -27,6 +27,10 @@ const CHANGED_DEFAULTS: [(&str, &str, &str); 7] = [
     (" --listen", "the port of its entry in --peers, or 8101", "its entry in --peers, or 127.0.0.1:8101"),
 ];
 
+/// The validation rules that refuse more than the last release did, on purpose: a part of each one's text. Empty this list
+/// after a release too.
+const ADDED_RULES: [&str; 1] = ["self.spec.restore.backup == oldSelf.spec.restore.backup"];
+
 pub(super) async fn check(paths: &Paths, profile: &str) -> Result<()> {
     let earlier = Earlier::build(paths, &earlier::release()).await?;
     let mut breaks = manifests(&earlier.source(), paths.checkout())?;
@@ -50,6 +54,7 @@ fn changed_default(place: &str, old: impl Display, new: impl Display) -> String 
 
 fn is_intended(found: &str) -> bool {
     CHANGED_DEFAULTS.iter().any(|(place, old, new)| found.ends_with(&changed_default(place, old, new)))
+        || ADDED_RULES.iter().any(|rule| found.contains(rule))
 }
 
 /// Compares the CRDs and the chart of two source trees.

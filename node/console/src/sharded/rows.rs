@@ -52,7 +52,7 @@ pub(super) async fn section(view: View) -> Result<Markup, Failure> {
         section #data {
             h2 { "Data in the table " code { (name) } }
             (page::table(&["Id", "Value", "Read from"], &shown, &page::nothing("rows", wanted)))
-            @if shown.len() >= ROWS { p.quiet { "Only the newest rows are shown: use the search above." } }
+            @if shown.len() >= ROWS { p.quiet { "Only the rows with the highest keys are shown." } }
         }
     })
 }
@@ -204,7 +204,7 @@ async fn insert(
         format!("({column}) VALUES ({value})")
     } else {
         let highest = transaction.query_one(&format!("SELECT max({id})::bigint FROM {table}"), &[]).await?;
-        let next = highest.try_get::<_, Option<i64>>(0)?.unwrap_or(0).max(0).saturating_add(1);
+        let next = i128::from(highest.try_get::<_, Option<i64>>(0)?.unwrap_or(0).max(0)) + 1;
         format!("({id}, {column}) VALUES ({next}, {value})")
     };
 

@@ -69,9 +69,12 @@ fn a_hole_ends_the_offer_until_a_new_backup_is_listed_and_is_then_an_event() {
         "{OBJECT} is missing in the archive. Times between {FALLBACK} and {} cannot be restored.",
         world.now
     );
+    // The newest point is from before the new backup.
+    assert_eq!(json!(world.reconcile(Plan::settled()).1.status.restorable_until), FALLBACK);
     for _ in 0..5 {
         let Decision { backed_up, start, events, status, .. } = next_minute(&mut world);
         assert_eq!((backed_up.unwrap().status, start), (Status::True, None));
+        assert_eq!(json!(status.backups[1].restorable_until), FALLBACK);
         assert_eq!(status.restorable_until.unwrap().0, world.now);
         assert!(events.contains(&(true, "ArchiveIncomplete", note.clone())), "{events:?}");
     }

@@ -32,6 +32,8 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const SOON: Duration = Duration::from_mins(2);
 const PLAIN: &str = "plain";
 const STANDBY: &str = "standby";
+const RESTORING: &str = "restoring";
+const CHOICE_IS_FINAL: &str = "restore.backup and restore.time cannot change";
 
 /// Installs the CRDs with kubectl as in the README, over those that Helm has installed.
 pub(super) async fn kubectl_applies(stage: Stage) -> Result<()> {
@@ -149,10 +151,28 @@ async fn check<K: Kind>(stage: &Stage, cases: Cases) -> Result<()> {
         Subject::<K>::apply(stage, STANDBY, cases::standby()).await?;
         is_refused(&change.to_string(), why, patch::<K>(stage, STANDBY, change).await)?;
     }
+    is_refused("another backup", CHOICE_IS_FINAL, Err(change_chosen_backup::<K>(stage).await?))?;
     let untested: Vec<_> =
         rules_of::<K>(stage).await?.into_iter().filter(|message| !refusals.contains(message)).collect();
     ensure!(untested.is_empty(), "no case tests these rules of {}: {untested:#?}", K::title());
     Ok(())
+}
+
+/// Returns the refusal. The resource is paused, so the test writes the choice into its status.
+async fn change_chosen_backup<K: Kind>(stage: &Stage) -> Result<anyhow::Error> {
+    let restore = json!({"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}});
+    Subject::<K>::apply(stage, RESTORING, json!({"paused": true, "restore": restore})).await?;
+    let change = json!({"restore": {"backup": "another"}});
+    patch::<K>(stage, RESTORING, &change).await.context("a change before the choice")?;
+
+    let chosen = json!({"status": {"restore": {"startedAt": "2027-01-31T14:05:00Z", "backup": "first"}}});
+    // The operator's first status can replace this one.
+    until("the change to be refused", SOON, async || {
+        let resources = stage.resources(&K::kind(&()));
+        resources.patch_status(RESTORING, &PatchParams::default(), &Patch::Merge(&chosen)).await?;
+        patch::<K>(stage, RESTORING, &change).await.err().context("it is accepted")
+    })
+    .await
 }
 
 /// A dry run: stores nothing.
@@ -221,7 +241,8 @@ mod tests {
                 .iter()
                 .chain(&cases.refused_changes)
                 .chain(&cases.refused_standby_changes)
-                .map(|(_, why)| *why);
+                .map(|(_, why)| *why)
+                .chain([CHOICE_IS_FINAL]);
             for why in of_specs.chain(cases::refused_names().into_iter().map(|(_, why)| why)) {
                 rules.retain(|message| !message.contains(why));
             }
