@@ -15,7 +15,7 @@ async fn an_event_keeps_its_last_status_when_another_member_alters_it_at_once() 
     cluster.start_all().await;
     let mut clients = Vec::new();
     for member in 0..MEMBERS {
-        cluster.rows(member, "SELECT 1").await;
+        cluster.takes_clients(member).await;
         clients.push(cluster.connect(member, "app", SPEC.password).await.unwrap());
     }
     let mut random = random();

@@ -252,6 +252,12 @@ impl Cluster {
         self.settle().await;
     }
 
+    /// A member that has just been a donor still closes idle connections for a while.
+    pub(super) async fn takes_clients(&self, member: usize) {
+        let serves = async || self.log(member).rsplit(" now=").next()?.starts_with("Serve").then_some(());
+        until("the member takes clients", serves).await;
+    }
+
     /// Each entry is a name, `writes` and `replication`. All other users become owners.
     pub(super) async fn limit_users(&self, limited: &[(&str, bool, bool)]) {
         let read = |name: &str| fs::read_to_string(self.folder().join(name)).unwrap();

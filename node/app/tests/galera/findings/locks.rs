@@ -119,6 +119,9 @@ async fn a_long_alter_is_no_finding() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_row_or_table_that_clients_wait_for_is_reported_but_no_hot_row() {
     let cluster = start(3, "").await;
+    for member in 0..3 {
+        cluster.takes_clients(member).await;
+    }
     run(&cluster, 2, "INSERT INTO t VALUES (1); INSERT INTO v VALUES (1)").await;
     let mut clients = JoinSet::new();
     let mut repeat = |mut connection: Conn, statements: &'static str| {
