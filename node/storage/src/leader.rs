@@ -4,27 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use quartet_client::storage::admin::{self, VOTERS_MAX};
-use quartet_member::CommonVersion;
+use prost::Message as _;
+use quartet_client::storage::admin;
+use quartet_member::Levels;
 use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
-use crate::naming::message::{
-    ABSENT_LEVEL, ABSENT_LEVEL_VERSION, LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, SPARSE_LEVEL,
-    SPARSE_LEVEL_VERSION, command,
-};
+use crate::naming::message::{ABSENT_LEVEL, Command, command};
 use crate::storage::Storage;
 use crate::{absence, backup, s3};
 
-/// The levels and the wire versions that support them, the highest first.
-const LEVELS: [(u32, u16); 4] = [
-    (ABSENT_LEVEL, ABSENT_LEVEL_VERSION),
-    (SPARSE_LEVEL, SPARSE_LEVEL_VERSION),
-    (RULES_LEVEL, RULES_LEVEL_VERSION),
-    (LEVEL, LEVEL_VERSION),
-];
-/// From this wire version on, the last of four members is ready without a vote.
-const THREE_OF_FOUR_VERSION: u16 = 9;
+const LEVELS: Levels = Levels {
+    released: ABSENT_LEVEL,
+    current: ABSENT_LEVEL,
+    command: |level| Command { kind: Some(command::Kind::Level(level)) }.encode_to_vec().into(),
+};
 const POLL: Duration = Duration::from_millis(100);
 /// Rebalancing waits while so many copies are under way, which bounds its memory. Those that cannot proceed hold up
 /// no others.
@@ -32,40 +26,23 @@ const QUEUED_MAX: u64 = 10_000;
 /// Uploads that began before a member was leaving get this long to finish on it.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 
+pub(crate) async fn raise_level(storage: &Storage) {
+    LEVELS.raise(&storage.shell, |_| storage.view.layout().level).await;
+}
+
 pub(crate) async fn keep_leading(storage: &Storage) {
     let mut emptied_since = None;
     let mut upkeep = s3::Upkeep::default();
-    let mut common = CommonVersion::default();
     loop {
         tokio::time::sleep(POLL).await;
         // What fails is tried again in the next round.
-        if storage.view.layout().level < ABSENT_LEVEL {
-            let _ = raise_level(storage, &mut common).await;
-        }
         if storage.shell.leads(GROUP) && storage.view.layout().is_upgraded() {
-            limit_voters(storage, &mut common).await;
+            limit_voters(storage).await;
             let _ = absence::announce(storage).await;
             let _ = upkeep.run(storage).await;
             let _ = rebalance(storage, &mut emptied_since).await;
         }
     }
-}
-
-/// A member of an older version would skip the commands of the level, and its state would diverge.
-async fn raise_level(storage: &Storage, common: &mut CommonVersion) -> Result<(), NamingError> {
-    let (report, versions) = (storage.shell.report().await, storage.shell.versions());
-    let Some(members) = report.groups.first().map(|group| group.configuration.members()) else {
-        return Ok(());
-    };
-    let oldest = common.observe(report.id, members, &versions);
-
-    for (level, version) in LEVELS {
-        let is_next = level > storage.view.layout().level;
-        if storage.shell.leads(GROUP) && is_next && version <= oldest {
-            return storage.names.execute(command::Kind::Level(level)).await.map(drop);
-        }
-    }
-    Ok(())
 }
 
 async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Result<(), NamingError> {
@@ -96,7 +73,7 @@ async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Re
 }
 
 /// Members that create a cluster from `--peers` all vote at first. With an operator, it chooses the voters.
-async fn limit_voters(storage: &Storage, common: &mut CommonVersion) {
+async fn limit_voters(storage: &Storage) {
     let members = storage.settings.member.peers.as_ref().map_or(0, BTreeMap::len);
     let most = admin::voters(members.try_into().unwrap_or(u16::MAX));
     if members == usize::from(most) {
@@ -106,12 +83,6 @@ async fn limit_voters(storage: &Storage, common: &mut CommonVersion) {
     let report = storage.shell.report().await;
     let (Some(cluster), Some(group)) = (report.cluster, report.groups.first()) else { return };
     let now = &group.configuration;
-    if most < VOTERS_MAX
-        && common.observe(report.id, now.members(), &storage.shell.versions()) < THREE_OF_FOUR_VERSION
-    {
-        return;
-    }
-
     let all = now.members().into_iter().filter_map(|id| Some((id, now.addresses.get(&id)?.clone())));
     let (voters, learners): (Vec<_>, Vec<_>) = all.partition(|(id, _)| id.ordinal < most);
     // Fewer voters if `--peers` skips ordinals, which would be a surprise.

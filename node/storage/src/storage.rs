@@ -279,6 +279,7 @@ impl Role for Storage {
             absence::keep_counting(&self),
             sweep::keep_sweeping(&self),
             scrub::keep_scrubbing(&self),
+            leader::raise_level(&self),
             leader::keep_leading(&self),
             s3::keep_expiring(&self),
             mysql::keep_copying(&self),

@@ -20,6 +20,7 @@ mod draining;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
 mod health;
+mod levels;
 mod member;
 mod metrics;
 mod newest_cluster;
@@ -33,15 +34,14 @@ mod run;
 mod shell;
 mod status;
 mod traffic;
-mod versions;
 
 pub use backup::Snapshots;
 pub use draining::DrainStart;
 pub use health::Limits;
+pub use levels::Levels;
 pub use member::{Member, Standings};
 pub use request::{Keyed, refusal};
 pub use role::Role;
 pub use routes::router;
 pub use run::{AdminSettings, Ended, Running, Settings, StartError, start, start_tuned};
 pub use shell::{About, Shell};
-pub use versions::CommonVersion;

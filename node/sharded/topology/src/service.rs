@@ -131,7 +131,7 @@ impl Role for Service {
     }
 
     async fn work(self: Arc<Self>) {
-        tokio::join!(level::raise(&self.shell), self.update_metrics());
+        tokio::join!(level::LEVELS.raise(&self.shell, |_| 0), self.update_metrics());
     }
 }
 

@@ -175,7 +175,9 @@ impl Cache {
     }
 
     /// Makes all requests for the key wait, except the transaction's [`Self::update_locked`]. To avoid deadlocks, lock
-    /// keys in their order. The answer is empty if the home is of an older version, which has no locks.
+    /// keys in their order.
+    ///
+    /// Remove after 0.8, with the home's part: only members of 0.7.0 lock single keys. The empty key still renews locks.
     pub fn lock(
         &mut self,
         now: Duration,

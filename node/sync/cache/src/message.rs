@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub struct Message {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<Kind>,
-    /// Further messages, without any of their own. Older versions ignore them.
+    /// Further messages, without any of their own.
     #[prost(message, repeated, tag = "15")]
     pub more: Vec<Message>,
 }
@@ -48,7 +48,7 @@ pub enum Kind {
     /// The home of this term needs no values of earlier ones any more.
     #[prost(message, tag = "9")]
     Release(Fetch),
-    /// Sent from a home to a member whose requests wait for a transaction that goes on. Older versions ignore it.
+    /// Sent from a home to a member whose requests wait for a transaction that goes on.
     #[prost(message, tag = "10")]
     Blocked(Waiters),
     /// Answers [`Kind::Blocked`] with the writes for which the member waits longer.
@@ -70,7 +70,6 @@ pub struct Ask {
     #[prost(string, tag = "4")]
     pub key: String,
     /// None reports reads of lines, and gets no reply. `key` then lists their keys, each after its length and a colon.
-    /// Homes of older versions ignore it.
     #[prost(oneof = "ask::What", tags = "5, 6, 7")]
     pub what: Option<ask::What>,
 }
@@ -82,7 +81,7 @@ pub mod ask {
         Get(super::Get),
         #[prost(message, tag = "6")]
         Write(super::Write),
-        /// The value says what to do. Homes of older versions ignore it.
+        /// The value says what to do.
         ///
         /// `once` names the transaction that has locked the key. Without a value, the request locks the key for
         /// `ttl_ms`. With the empty key, it renews all locks of the transaction, or ends them if it has no `ttl_ms`.
@@ -97,7 +96,7 @@ pub struct Get {
     /// The version that the member already has. The home does not send this value again.
     #[prost(uint64, optional, tag = "1")]
     pub have: Option<u64>,
-    /// The member has no memory for a larger value. Homes of older versions ignore it.
+    /// The member has no memory for a larger value.
     #[prost(uint64, optional, tag = "2")]
     pub bytes_max: Option<u64>,
     /// The member knows [`Tenancy`].
@@ -122,12 +121,12 @@ pub struct Write {
     /// Idempotency key. A repeated write is not applied, and gets the first outcome.
     #[prost(string, optional, tag = "5")]
     pub once: Option<String>,
-    /// The writer wants no line. Homes of older versions ignore it.
+    /// The writer wants no line.
     #[prost(bool, tag = "6")]
     pub without_line: bool,
 }
 
-/// A request for several keys of one partition. Send it only when all members support it.
+/// A request for several keys of one partition.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Transaction {
     /// Without duplicates.
@@ -144,7 +143,6 @@ pub struct Transaction {
     /// valid.
     #[prost(uint32, repeated, tag = "4")]
     pub only_read: Vec<u32>,
-    /// Set it only when all members support bursts.
     #[prost(enumeration = "BurstStep", tag = "5")]
     pub burst: i32,
 }

@@ -53,9 +53,9 @@ impl Table {
         Delivered { messages: leased.leases.iter().filter_map(message).collect() }
     }
 
-    /// The same, unless the messages are large and the consumer's member can ask for them.
-    pub fn complete(&self, leased: Leased, may_withhold: bool) -> answer::Kind {
-        let queue = self.queues.get(leased.queue.as_str()).filter(|_| may_withhold);
+    /// The same, unless the messages are large. The consumer's member then asks for them when it has the memory.
+    pub fn complete(&self, leased: Leased) -> answer::Kind {
+        let queue = self.queues.get(leased.queue.as_str());
         let has_time = |state| matches!(state, State::InFlight { until, .. } if until >= self.ledger.after(WITHHELD_MS_MIN));
         let messages = leased.leases.iter().filter_map(|lease| queue?.messages.get(lease.id));
         let bytes: u64 =

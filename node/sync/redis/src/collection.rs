@@ -5,7 +5,7 @@
 //!
 //! A small collection is a value in this form, which members copy like any other. A *large* one is a structure of
 //! [`Elements`] at its home and in the state of the log. Its value is only a [head](is_head). Commands change a collection
-//! by an [`Edit`], and the log holds that. Until all members support this, every collection is one value of limited size.
+//! by an [`Edit`], and the log holds that. Below the level for that, every collection is one value of limited size.
 
 mod commands;
 mod edit;

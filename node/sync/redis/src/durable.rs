@@ -55,7 +55,7 @@ pub struct Put {
     #[prost(uint64, tag = "7")]
     pub bytes_max: u64,
     /// The key is durable only because it has no TTL. This is a note for its home, and no rule of the log depends on it. So
-    /// members of older versions may drop it, and the key then stays durable.
+    /// members of 0.7.0 may drop it, and the key then stays durable.
     #[prost(bool, tag = "8")]
     pub is_durable_until_ttl: bool,
 }

@@ -25,6 +25,4 @@ pub mod script;
 mod set;
 mod sorted_set;
 
-/// The name of [`multi_key`] in version 0.2.
-pub use multi_key as moving;
 pub use reply::{List, REPLY_BYTES_MAX, Reply};

@@ -12,14 +12,14 @@ use crate::run::Action;
 
 /// Answers with a [`Dump`], or nil.
 pub const DUMP: &str = "key dump";
-/// The same, and deletes the key.
-pub const TAKE: &str = "key take";
+/// The same, and deletes the key. Remove after 0.8: only members of 0.7.0 send it, while they catch up.
+const TAKE: &str = "key take";
 /// Writes a [`Dump`], and answers 1.
 pub const RESTORE: &str = "key restore";
-/// The same, but answers 0 if the key exists.
+/// The same, but answers 0 if the key exists. Remove after 0.8, like [`TAKE`].
 pub const RESTORE_NEW: &str = "key restore new";
-/// Deletes the key if it has this value.
-pub const UNDO: &str = "key undo";
+/// Deletes the key if it has this value. Remove after 0.8, like [`TAKE`].
+const UNDO: &str = "key undo";
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Dump {
@@ -30,18 +30,6 @@ pub struct Dump {
     /// The new key is durable even if it has a TTL.
     #[prost(bool, tag = "3")]
     is_durable: bool,
-}
-
-impl Dump {
-    /// Whether two encoded dumps differ only by the time between them.
-    pub fn is_unchanged(before: &Bytes, after: &Bytes, passed_ms: i64) -> bool {
-        let (Ok(before), Ok(after)) = (Self::decode(before.clone()), Self::decode(after.clone())) else {
-            return false;
-        };
-        let less_ms = before.ttl_ms.unwrap_or(i64::MAX).saturating_sub(after.ttl_ms.unwrap_or(i64::MAX));
-        (0..=passed_ms).contains(&less_ms)
-            && (before.value, before.is_durable) == (after.value, after.is_durable)
-    }
 }
 
 /// The steps that read what the command depends on. None if the action is not one of these commands.

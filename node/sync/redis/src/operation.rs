@@ -29,7 +29,7 @@ pub struct Slot {
     pub becomes_durable: bool,
     /// The structure of a large collection. `value` is then its head.
     pub large: Option<Elements>,
-    /// The memory that an evictable collection may use. None until all members support large ones.
+    /// The memory that an evictable collection may use. None below the level for large ones.
     pub collection_bytes_max: Option<usize>,
     /// The changes of a collection so far, if the caller has set it. None after the value was replaced or deleted.
     pub edit: Option<Edit>,

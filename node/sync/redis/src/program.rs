@@ -23,8 +23,7 @@ pub struct Program {
     /// Instead of steps. The answer is a [`Page`].
     #[prost(message, optional, tag = "2")]
     pub scan: Option<Scan>,
-    /// The sender has no memory for larger replies: the answer is then an [`Oversize`]. Homes of older versions ignore
-    /// this field and the following ones.
+    /// The sender has no memory for larger replies: the answer is then an [`Oversize`].
     #[prost(uint64, optional, tag = "3")]
     pub reply_bytes_max: Option<u64>,
     /// The steps may be part of a [fill](crate::purpose::Fills).

@@ -72,8 +72,9 @@ pub struct Report {
     /// After a trial: there is no room for that. For a pipeline: it had no effect, because a command may lack room.
     #[prost(bool, tag = "5")]
     pub is_full: bool,
-    /// If two runs with the same keys have the same stamp, none of these keys has changed between their starts. Homes of older
-    /// versions leave it out.
+    /// If two runs with the same keys have the same stamp, none of these keys has changed between their starts.
+    ///
+    /// Remove after 0.8 that it is optional: homes of 0.7.0 leave it out.
     #[prost(fixed64, optional, tag = "6")]
     pub stamp: Option<u64>,
 }

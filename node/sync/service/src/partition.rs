@@ -51,11 +51,8 @@ pub mod command {
 /// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, level 4 adds
 /// transactions and large collections of the cache, and level 5 its bursts.
 pub const LEVEL: u32 = 5;
-/// The first levels, each with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
-pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (BLOBS_LEVEL, 5)];
-/// The same for the later levels.
-pub(crate) const LATER_LEVEL_VERSIONS: [(u32, u16); 2] =
-    [(TRANSACTION_LEVEL, TRANSACTION_VERSION), (BURST_LEVEL, 10)];
+/// The level of the last release.
+pub(crate) const RELEASED_LEVEL: u32 = 5;
 
 /// A command without effect. It is sent with an idempotency key to the partition of the key, which then remembers the
 /// request that the key belongs to, even if the request itself goes to another partition.
@@ -218,7 +215,7 @@ impl Partition {
             self.gauges.queues_changes.fetch_add(1, Ordering::Relaxed);
         }
         self.gauges.queues_redriving.store(self.queues.redriving(), Ordering::Relaxed);
-        self.gauges.level.store(self.level.into(), Ordering::Relaxed);
+        self.gauges.level.store(self.level, Ordering::Relaxed);
     }
 }
 
@@ -332,9 +329,7 @@ impl StateMachine for Partition {
         match Answer::decode(&*answer).map(|answer| answer.kind) {
             Ok(Some(answer::Kind::Queue(queue::Answer {
                 kind: Some(queue::answer::Kind::Leased(leased)),
-            }))) => {
-                encode(self.queues.complete(leased, self.gauges.may_withhold.load(Ordering::Relaxed)).into())
-            }
+            }))) => encode(self.queues.complete(leased).into()),
             _ => answer,
         }
     }
@@ -435,13 +430,10 @@ pub const DURABLE_LEVEL: u32 = 2;
 const BLOBS_LEVEL: u32 = 3;
 /// The level from which only the capacity limits the idempotency keys.
 const KEYS_LEVEL: u32 = 4;
-/// The level from which homes run transactions, and write several durable keys together.
-pub(crate) const TRANSACTION_LEVEL: u32 = 4;
-pub(crate) const TRANSACTION_VERSION: u16 = 8;
-/// The level from which large collections are structures, the log has edits of collections, and pipelines travel as runs.
+/// The level that adds writes of several durable keys together.
+const TRANSACTION_LEVEL: u32 = 4;
+/// The level from which large collections are structures, and the log has edits of collections.
 pub(crate) const STRUCTURE_LEVEL: u32 = 4;
-/// The level from which homes lock the keys of bursts, and hand these locks over.
-pub(crate) const BURST_LEVEL: u32 = 5;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

@@ -21,7 +21,7 @@ use crate::engine::{
     CommandResult, MemberCommand, Report, Request, RequestId, Vitals, position_query, read_applied,
 };
 use crate::store::Identity;
-use crate::wire::{Failure, Key};
+use crate::wire::{Failure, Key, PeerMessage};
 
 #[derive(Clone)]
 pub struct Handle {
@@ -103,9 +103,9 @@ impl Handle {
     }
 
     /// Sends a message to the role of another member. Never waits, and the message may be lost. Returns false if it was
-    /// not sent, because the member is not connected or too old to support such messages.
+    /// not sent, because the member is not connected.
     pub fn tell(&self, to: MemberId, body: Bytes) -> bool {
-        self.peers.tell(to, body)
+        self.peers.send(to, PeerMessage::RoleMessage { body })
     }
 
     /// Sets the receiver of messages from other members' roles. Can be called once. Earlier messages are lost.

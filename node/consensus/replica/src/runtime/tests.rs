@@ -18,6 +18,7 @@ use crate::wire::Failure;
 
 mod backups;
 mod hanging;
+mod versions;
 
 const GROUPS: u16 = 2;
 const LONG: Duration = Duration::from_mins(1);

@@ -14,25 +14,13 @@ pub(crate) mod values;
 pub use codec::Malformed;
 pub use frame::{FRAME_BYTES_MAX, Frame};
 
-/// Version of the frames and of the commands of all state machines. Two members use the lower of their versions. A
-/// command is written to the log only when all members support it ([`crate::runtime::Handle::versions`]).
+/// The version of all that members exchange: the frames, the commands of the state machines, and their routes.
 ///
-/// | version | what is new |
-/// |---|---|
-/// | 1 | |
-/// | 2 | queues of SyncCluster; messages between roles |
-/// | 3 | objects and layout of StorageCluster |
-/// | 4 | declared queues of SyncCluster |
-/// | 5 | transfers of snapshots with blobs |
-/// | 6 | withheld deliveries of SyncCluster |
-/// | 7 | policies, lifecycle rules and tags of StorageCluster |
-/// | 8 | transactions of SyncCluster over several keys |
-/// | 9 | levels of the topology of ShardedDatabase |
-/// | 10 | bursts of writes in the cache of SyncCluster |
-/// | 11 | records of replication slots in the topology of ShardedDatabase |
+/// A command that is new in this version is written to the log only when all members have it
+/// ([`crate::runtime::Handle::versions`]).
 pub const VERSION: u16 = 11;
-/// The first version that supports [`PeerMessage::RoleMessage`].
-pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
+/// The version of the last release. Members with an older one are refused.
+pub const OLDEST: u16 = 10;
 
 /// The first frame on every connection, in both directions. The connection is refused if the receiver is not the member
 /// in `to` or belongs to another cluster. An empty member that is addressed by its exact ID joins the sender's cluster.

@@ -12,19 +12,14 @@ use prost::{Enumeration, Message, Oneof};
 pub use reads::*;
 pub use rules::*;
 
-/// Members of version 0.1.0 know only level 0. Everything that is marked "level 1" is written to the log only after
-/// [`command::Kind::Level`], and that only when all members have this [`quartet_replica::wire::VERSION`].
+/// A log begins at level 0. Everything that is marked "level 1" is written to it only after [`command::Kind::Level`].
 pub const LEVEL: u32 = 1;
-pub const LEVEL_VERSION: u16 = 3;
 /// The same for "level 2": policies, lifecycle rules and tags.
 pub const RULES_LEVEL: u32 = 2;
-pub const RULES_LEVEL_VERSION: u16 = 7;
 /// The same for "level 3": a member that is away gets no record of a block that it has never confirmed.
 pub(crate) const SPARSE_LEVEL: u32 = 3;
-pub(crate) const SPARSE_LEVEL_VERSION: u16 = 8;
 /// The same for "level 4": further copies for members that are absent.
 pub(crate) const ABSENT_LEVEL: u32 = 4;
-pub(crate) const ABSENT_LEVEL_VERSION: u16 = 9;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {

@@ -60,7 +60,6 @@ impl Slot {
         let options = if elements.len() == 0 { &[] } else { options };
         let pattern = Filter::parse(options, false)?.pattern;
 
-        // Until all members support large collections, the next page could go to a member that ignores cursors.
         let (pairs, next) = match &self.large {
             Some(large) => page(large, from, page_pairs(options)),
             None => (elements.iter().collect(), 0),

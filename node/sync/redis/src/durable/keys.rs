@@ -8,7 +8,7 @@ use super::entries::Entries;
 use super::{Usage, counted_bytes, prefix};
 use crate::collection::{Edit, Elements, MARK_BYTES, SMALL_BYTES_MAX, is_collection};
 use crate::program::{Page, Scan};
-use crate::purpose::{LARGE_VALUE, is_large_data};
+use crate::purpose::LARGE_VALUE;
 
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
@@ -62,15 +62,6 @@ impl Keys {
         let entries = self.entries();
         let others = others.filter(|name| scan.includes(name) && entries.get(name).is_none());
         entries.count(scan) + others.count() as u64
-    }
-
-    /// Names of the largest keys that cannot be locks.
-    pub fn largest_data(&self, count: usize) -> Vec<String> {
-        let entries = self.entries();
-        let mut data: Vec<_> =
-            entries.iter().filter(|(name, kept)| is_large_data(name, kept.judged_value())).collect();
-        data.sort_unstable_by_key(|(_, kept)| kept.bytes());
-        data.into_iter().rev().take(count).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// A pattern for the keys that use the most room.

@@ -25,7 +25,7 @@ pub struct Scan {
     /// Also keys that the home has evicted, but other members may still have.
     #[prost(bool, tag = "3")]
     pub with_lent: bool,
-    /// Keys that begin otherwise may be left out. Homes of older versions ignore this field and the next one.
+    /// Keys that begin otherwise may be left out.
     #[prost(bytes = "bytes", tag = "4")]
     pub prefix: Bytes,
     /// Asks for [`Page::count`] instead of names.

@@ -1,7 +1,7 @@
 //! What a partition shares with other threads.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 
 use quartet_redis::durable;
@@ -21,10 +21,14 @@ pub struct Gauges {
     /// Declared queues with dead letters to move.
     pub queues_redriving: AtomicU64,
     /// See [`super::command::Kind::Level`].
-    pub level: AtomicU64,
+    pub(super) level: AtomicU32,
     pub durable_bytes: AtomicU64,
     /// Set by commands only, because a state that was restored from a snapshot may never be used.
     pub durable_keys: Mutex<Option<durable::Keys>>,
-    /// Set by the service: all members know withheld deliveries. It changes only the form of answers.
-    pub may_withhold: AtomicBool,
+}
+
+impl Gauges {
+    pub(crate) fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
 }

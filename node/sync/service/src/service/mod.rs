@@ -196,7 +196,6 @@ impl Role for Service {
             self.end_deadlocks(),
             self.raise_levels(),
             self.await_queues(),
-            self.allow_withholding(),
             self.cache.follow_capacity(),
             self.cache.apply_declarations(),
             self.redrive(),

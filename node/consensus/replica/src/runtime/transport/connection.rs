@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::engine::Event;
 use crate::runtime::driver::Input;
 use crate::store::Identity;
-use crate::wire::{Frame, Hello, Malformed, PeerMessage, VERSION};
+use crate::wire::{Frame, Hello, Malformed, OLDEST, PeerMessage, VERSION};
 
 /// A ping is sent after this long without other messages. A member that receives nothing for `SILENCE_MAX` closes the
 /// connection.
@@ -41,6 +41,11 @@ pub(in crate::runtime) enum PeerError {
     Malformed(#[from] Malformed),
     #[error("the other member sent an unexpected message")]
     Unexpected,
+    #[error(
+        "the other member is too old: it has protocol version {0}, and this member needs at least {OLDEST}. \
+         Upgrade through each release, or stop all members and then start them with the new version"
+    )]
+    TooOld(u16),
     #[error("{0}")]
     Refused(String),
     #[error("this member has stopped")]
@@ -89,6 +94,7 @@ impl Incoming {
 
     pub(super) async fn hello(&mut self) -> Result<Hello, PeerError> {
         match self.frame().await? {
+            Frame::Hello(hello) if hello.version < OLDEST => Err(PeerError::TooOld(hello.version)),
             Frame::Hello(hello) => Ok(hello),
             _ => Err(PeerError::Unexpected),
         }

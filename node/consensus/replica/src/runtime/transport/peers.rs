@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quartet_raft::MemberId;
 use quartet_security::Security;
 use tokio::sync::{mpsc, watch};
@@ -14,7 +13,7 @@ use super::connection::Hears;
 use super::dial::Link;
 use crate::runtime::driver::Input;
 use crate::store::Identity;
-use crate::wire::{PeerMessage, ROLE_MESSAGE_VERSION};
+use crate::wire::PeerMessage;
 
 /// Queue space for Raft messages, in addition to requests and replies. Raft repeats lost messages.
 const RAFT_MESSAGES_MAX: usize = 1024;
@@ -96,18 +95,6 @@ impl Peers {
         }
         !message.is_bulk()
             && table.newest_accepted(to).is_some_and(|accepted| accepted.queue.try_send(message).is_ok())
-    }
-
-    /// Sends a message to the member's role, if its version supports such messages.
-    pub(in crate::runtime) fn tell(&self, to: MemberId, body: Bytes) -> bool {
-        let version = {
-            let table = self.table();
-            let dialled =
-                table.dialled.get(&to).map(|to| to.messages.version()).filter(|version| *version > 0);
-            dialled.or_else(|| table.newest_accepted(to).map(|accepted| accepted.version))
-        };
-        version.is_some_and(|version| version >= ROLE_MESSAGE_VERSION)
-            && self.send(to, PeerMessage::RoleMessage { body })
     }
 
     pub(in crate::runtime) fn role(&self) -> &OnceLock<Hears> {
@@ -243,21 +230,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-
-    #[tokio::test]
-    async fn role_messages_are_sent_only_to_members_that_support_them() {
-        let (inputs, _) = mpsc::channel(1);
-        let (_, identity) = watch::channel(Identity::unknown(0));
-        let peers = Peers::new(inputs, identity, 1, 1, Security::default());
-        let [older, newer] = [1, 2].map(|ordinal| MemberId { ordinal, incarnation: 1 });
-        let (_older, mut nothing) = peers.add_accepted(older, false, ROLE_MESSAGE_VERSION - 1);
-        let (_newer, mut messages) = peers.add_accepted(newer, false, ROLE_MESSAGE_VERSION);
-        let body = Bytes::from_static(b"hello");
-        assert!(!peers.tell(older, body.clone()));
-        assert!(peers.tell(newer, body.clone()));
-        assert_eq!(messages.recv().await, Some(PeerMessage::RoleMessage { body }));
-        assert!(nothing.try_recv().is_err());
-    }
 
     #[tokio::test]
     async fn the_queue_has_room_for_replies_to_all_requests() {

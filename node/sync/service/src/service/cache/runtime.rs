@@ -86,7 +86,7 @@ use quartet_replica::wire;
 use tokio::sync::{Notify, oneshot};
 
 use super::clock;
-use crate::partition::{Gauges, STRUCTURE_LEVEL};
+use crate::partition::{Gauges, RELEASED_LEVEL, STRUCTURE_LEVEL};
 use crate::service::replicated::Scope;
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
@@ -111,11 +111,7 @@ pub(in crate::service) enum Access {
     WriteAround(NewValue),
     /// Needs [`Runtime::supports_updates`].
     Update(Bytes),
-    /// Locks the key for this transaction.
-    Lock(String),
-    /// See [`Cache::update_locked`].
-    UpdateLocked(String, Bytes),
-    /// See [`Cache::transact`]. Needs [`Runtime::supports_transactions`].
+    /// See [`Cache::transact`]. Needs [`Runtime::supports_updates`].
     Transact(String, Transaction),
     /// Locks the keys of a burst, and gives up after this time.
     LockBurst(String, Transaction, Duration),
@@ -144,7 +140,6 @@ struct Inner {
     computing: computing::Threads,
     /// Signals that the next deadline is earlier than before.
     rescheduled: Notify,
-    started_at: Duration,
 }
 
 struct State {
@@ -190,7 +185,6 @@ impl Runtime {
             log,
             computing: computing::Threads::new(),
             rescheduled: Notify::new(),
-            started_at: clock::now(),
         });
         Self(inner)
     }
@@ -266,14 +260,14 @@ impl Runtime {
         self.request(partition, key, Access::Write(value)).await
     }
 
-    /// None if not all members support updates.
+    /// None without [`Self::supports_updates`].
     pub(in crate::service) async fn update(
         &self,
         partition: u32,
         key: &str,
         update: Bytes,
     ) -> Option<Outcome> {
-        if !self.supports_updates(partition).await {
+        if !self.supports_updates().await {
             return None;
         }
         Some(self.request(partition, key, Access::Update(update)).await)
@@ -335,10 +329,16 @@ impl Runtime {
         VALUE_BYTES_MAX.min(self.0.limits.value_bytes_max())
     }
 
-    /// Whether all members support updates. Waits for that a little, because a new cluster needs a moment.
-    pub(in crate::service) async fn supports_updates(&self, partition: u32) -> bool {
+    /// Whether the logs have the level for updates and transactions.
+    pub(in crate::service) async fn supports_updates(&self) -> bool {
+        self.reaches_level(RELEASED_LEVEL).await
+    }
+
+    /// Waits a little, because a new cluster and a member that has just started need a moment.
+    async fn reaches_level(&self, level: u32) -> bool {
         let deadline = clock::now() + TIMEOUT / 2;
-        while !self.0.log.is_supported(partition) {
+        let has_level = |partition: u16| self.0.log.has_level(partition.into(), level);
+        while !self.0.shell.groups().is_some_and(|partitions| (0..partitions).all(has_level)) {
             if clock::now() >= deadline {
                 return false;
             }
@@ -347,7 +347,7 @@ impl Runtime {
         true
     }
 
-    /// Whether all members support large collections, and runs of pipelines.
+    /// Whether the log has the level for large collections, and for runs of pipelines.
     pub(in crate::service) fn supports_structures(&self, partition: u32) -> bool {
         self.0.log.has_level(partition, STRUCTURE_LEVEL)
     }
@@ -379,10 +379,6 @@ impl State {
             Access::Write(value) => cache.write(now, partition, key, value, TIMEOUT),
             Access::WriteAround(value) => cache.write_around(now, partition, key, value, TIMEOUT),
             Access::Update(update) => cache.update(now, partition, key, update, TIMEOUT),
-            Access::Lock(id) => cache.lock(now, partition, key, &id, TIMEOUT),
-            Access::UpdateLocked(id, update) => {
-                cache.update_locked(now, partition, key, &id, update, TIMEOUT)
-            }
             Access::Transact(id, transaction) => cache.transact(now, partition, &id, &transaction, TIMEOUT),
             Access::LockBurst(id, burst, timeout) => cache.transact(now, partition, &id, &burst, timeout),
         };

@@ -25,7 +25,6 @@ use quartet_replica::wire::Failure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::level::HANDOVER_VERSION;
 use super::redis::unavailable;
 pub(super) use commands::{LIST_BYTES_MAX, check};
 use message::{Kind, Message};
@@ -79,7 +78,7 @@ impl Channels {
     pub(super) async fn execute(self: &Arc<Self>, commands: Vec<Step>) -> Result<Vec<Reply>, Reply> {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
-            if let Some((term, hub)) = self.upgraded_hub()?
+            if let Some((term, hub)) = self.hub()
                 && let Some(mut call) = self.call(
                     hub,
                     Message {
@@ -170,7 +169,7 @@ impl Channels {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let answered = self.listening.notified();
-            match self.upgraded_hub()? {
+            match self.hub() {
                 Some((term, _)) if lock(&self.subscribers).is_listening(term, SILENCE_MAX / 3) => {
                     return Ok(());
                 }
@@ -189,14 +188,6 @@ impl Channels {
     /// The hub's term and member.
     fn hub(&self) -> Option<(u64, MemberId)> {
         self.shell.standings().borrow().get(&HUB_GROUP).and_then(|it| Some((it.term.0, it.leader?)))
-    }
-
-    fn upgraded_hub(&self) -> Result<Option<(u64, MemberId)>, Reply> {
-        let hub = self.hub();
-        match hub.and_then(|(_, hub)| self.shell.versions().remove(&hub)) {
-            Some(..HANDOVER_VERSION) => Err(Reply::Error("TRYAGAIN not all members are upgraded yet".into())),
-            _ => Ok(hub),
-        }
     }
 
     /// None if it was not sent.

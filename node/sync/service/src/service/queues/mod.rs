@@ -89,8 +89,7 @@ impl Replicated {
         loop {
             let answer = self.execute(group, command.clone(), key.clone(), timeout).await;
             match answer {
-                // After a cluster was created or upgraded, it takes a moment until all members are known to support
-                // queues.
+                // A new cluster gets its level a moment after its first election.
                 Err(NotExecuted::Unreadable(why)) if why == partition::UNKNOWN_COMMAND => {
                     if Instant::now() + RETRY_AFTER > deadline {
                         return Err(NotExecuted::NotYet);

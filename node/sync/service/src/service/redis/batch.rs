@@ -9,10 +9,7 @@
 //!
 //! A command with several keys takes another way in steps 2 and 3 if it must be atomic, or would need many round trips:
 //! see [`reads`] and [`runs`].
-//!
-//! Until all members support [transactions](super::transaction), a batch also executes every MULTI. See [`locked`].
 
-mod locked;
 mod reads;
 mod runs;
 
@@ -24,10 +21,9 @@ use quartet_redis::operation::check_size;
 use quartet_redis::{REPLY_BYTES_MAX, Reply, key};
 
 use super::cache::{Attempt, Work, attempt, fetch_lines, full, is_interruption, is_read, skipped};
+use super::database;
 use super::memory::Memory;
 use super::scripts::{Call, Scripts};
-use super::{database, multi_key};
-use crate::service::cache::LockedKeys;
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share, with_margin};
 use crate::service::{Service, channels};
 
@@ -41,7 +37,6 @@ pub(super) struct Batch<'a> {
     may_fill: bool,
     /// The error for all further keys, which must not overtake the one that has failed.
     failure: Option<Reply>,
-    is_transaction: bool,
     /// The keys that are not executed yet, in the order of their first use.
     keys: Vec<KeySteps>,
     /// The position of each name in `keys`.
@@ -76,18 +71,12 @@ struct OpenKey {
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn new(
-        service: &'a Service,
-        share: &'a mut Share,
-        is_transaction: bool,
-        may_fill: bool,
-    ) -> Self {
+    pub(super) fn new(service: &'a Service, share: &'a mut Share, may_fill: bool) -> Self {
         Self {
             service,
             memory: Memory::new(share),
             may_fill,
             failure: None,
-            is_transaction,
             keys: Vec::new(),
             position_of: HashMap::new(),
             planned: Vec::new(),
@@ -107,7 +96,6 @@ impl<'a> Batch<'a> {
             _ if command.kind == Kind::Script || command.name == "script" => {
                 self.add_script(database, scripts, command, &arguments).await
             }
-            Kind::Moving => self.add_multi_key(database, command.name, &arguments[1..]).await,
             Kind::Channels => self.add_for_channels(Step { arguments }).await,
             Kind::Database => self.add_for_database(database, command.name, &arguments[1..]).await,
             _ => {
@@ -163,33 +151,16 @@ impl<'a> Batch<'a> {
     async fn execute(&mut self) {
         self.position_of.clear();
         let keys = std::mem::take(&mut self.keys);
-        let uses = self.key_of_each_step();
-
-        let returns_to_a_key = self.is_transaction && !uses.is_sorted();
-        let replies_by_key = if returns_to_a_key {
-            self.execute_locked(&keys, &uses).await
-        } else if let Some(replies) = self.execute_as_whole(&keys).await {
-            replies
-        } else {
-            self.execute_in_order(&keys).await
+        let replies_by_key = match self.execute_as_whole(&keys).await {
+            Some(replies) => replies,
+            None => self.execute_in_order(&keys).await,
         };
         self.combine_replies(replies_by_key);
     }
 
-    /// The positions of the keys that the planned steps use, in the order sent.
-    fn key_of_each_step(&self) -> Vec<usize> {
-        let mut uses = Vec::new();
-        for planned in &self.planned {
-            if let Planned::Steps { positions, .. } = planned {
-                uses.extend_from_slice(positions);
-            }
-        }
-        uses
-    }
-
     /// Executes a command with several keys as a whole, and returns the replies of each key. None if it must go key by key.
     async fn execute_as_whole(&mut self, keys: &[KeySteps]) -> Option<Vec<Vec<Reply>>> {
-        if self.is_transaction || keys.len() < 2 {
+        if keys.len() < 2 {
             return None;
         }
 
@@ -200,13 +171,13 @@ impl<'a> Batch<'a> {
         }
 
         let deletes_many = keys.len() > KEYS_AT_ONCE && keys.iter().all(KeySteps::only_deletes);
-        if must_be_atomic || deletes_many { self.write_at_homes(keys).await } else { None }
+        if must_be_atomic || deletes_many { Some(self.write_at_homes(keys).await) } else { None }
     }
 
     /// Returns the replies of each key. Only the writes of a single command take effect in any order.
     async fn execute_in_order(&mut self, keys: &[KeySteps]) -> Vec<Vec<Reply>> {
         let mut replies = Vec::with_capacity(keys.len());
-        let mut may_read_at_homes = !self.is_transaction;
+        let mut may_read_at_homes = true;
         for chunk in keys.chunks(KEYS_AT_ONCE) {
             let reads_several_keys = chunk.len() > 1 && chunk.iter().all(KeySteps::only_reads);
             if reads_several_keys && self.failure.is_none() {
@@ -222,9 +193,9 @@ impl<'a> Batch<'a> {
                 }
             }
 
-            let at_once = if self.is_transaction || reads_several_keys { 1 } else { KEYS_AT_ONCE };
+            let at_once = if reads_several_keys { 1 } else { KEYS_AT_ONCE };
             for together in chunk.chunks(at_once) {
-                replies.extend(self.execute_together(together, None).await);
+                replies.extend(self.execute_together(together).await);
             }
         }
         replies
@@ -234,7 +205,7 @@ impl<'a> Batch<'a> {
     ///
     /// The first round expects small replies, and is usually the only one. A key whose replies are larger had no effect.
     /// A later round sends it again, with memory for them.
-    async fn execute_together(&mut self, keys: &[KeySteps], locked: Option<&LockedKeys>) -> Vec<Vec<Reply>> {
+    async fn execute_together(&mut self, keys: &[KeySteps]) -> Vec<Vec<Reply>> {
         let has_plenty = self.memory.try_hold(keys.len() * SMALL_BYTES);
         let reply_bytes_max = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
         let mut open: VecDeque<_> = (0..keys.len()).map(|at| OpenKey { at, reply_bytes_max }).collect();
@@ -250,7 +221,7 @@ impl<'a> Batch<'a> {
             let attempts = match &self.failure {
                 None => {
                     let works: Vec<_> =
-                        round.iter().map(|key| keys[key.at].work(key.reply_bytes_max, locked)).collect();
+                        round.iter().map(|key| keys[key.at].work(key.reply_bytes_max)).collect();
                     attempt(self.service, &works, self.may_fill).await
                 }
                 Some(error) => round.iter().map(|_| Err(error.clone())).collect(),
@@ -267,8 +238,7 @@ impl<'a> Batch<'a> {
                         open.push_back(OpenKey { at, reply_bytes_max: with_margin(bytes) });
                     }
                     Err(error) => {
-                        let stops_later_keys = self.is_transaction || is_interruption(&error);
-                        if stops_later_keys {
+                        if is_interruption(&error) {
                             self.failure.get_or_insert_with(skipped);
                         }
                         replies[at] = vec![error; keys[at].steps.len()];
@@ -312,8 +282,8 @@ impl KeySteps {
         self.steps.iter().all(|step| step.is("del"))
     }
 
-    fn work<'a>(&'a self, reply_bytes_max: usize, locked: Option<&'a LockedKeys>) -> Work<'a> {
-        Work { name: &self.name, steps: &self.steps, reply_bytes_max, locked }
+    fn work(&self, reply_bytes_max: usize) -> Work<'_> {
+        Work { name: &self.name, steps: &self.steps, reply_bytes_max }
     }
 }
 
@@ -349,14 +319,6 @@ impl Batch<'_> {
     async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
         self.execute_earlier().await?;
         let reply = database::execute(self.service, &mut self.memory, database, name, arguments).await?;
-        self.add_reply(reply).await;
-        Ok(())
-    }
-
-    async fn add_multi_key(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
-        self.execute_earlier().await?;
-        self.memory.hold(2 * self.service.cache.value_bytes_max()).await?;
-        let reply = multi_key::execute(self.service, database, name, arguments).await?;
         self.add_reply(reply).await;
         Ok(())
     }

@@ -24,7 +24,7 @@ use quartet_redis::{List, REPLY_BYTES_MAX, Reply};
 
 use super::{burst, unix_ms};
 use crate::service::Service;
-use crate::service::cache::{Access, LockedKeys, Request};
+use crate::service::cache::{Access, Request};
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
 
 /// After this time, reads no longer wait for lines of later keys.
@@ -43,7 +43,6 @@ pub(super) struct Work<'a> {
     pub(super) steps: &'a [Step],
     /// The memory for the replies, in bytes.
     pub(super) reply_bytes_max: usize,
-    pub(super) locked: Option<&'a LockedKeys>,
 }
 
 pub(super) enum Attempt {
@@ -67,7 +66,7 @@ pub(super) async fn attempt(
     for work in works {
         let partition: u32 = partition_of(work.name, partitions).into();
         let access = work.access(service, now_ms, may_fill);
-        if matches!(access, Access::Update(_)) && !service.cache.supports_updates(partition).await {
+        if matches!(access, Access::Update(_)) && !service.cache.supports_updates().await {
             return fail_all(not_upgraded());
         }
         requests.push(Request { partition, key: work.name, access });
@@ -87,10 +86,6 @@ impl Work<'_> {
     /// Chooses the request. A single plain `SET` or `DEL` is a write, and most reads use a line. All else is a program,
     /// and so is a `SET` that makes its key durable for lack of a TTL.
     fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
-        if let Some(locked) = self.locked {
-            return locked.update(self.program(may_fill));
-        }
-
         let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
         let is_one_step = self.steps.len() == 1;
         match self.steps.first().and_then(|step| step.simple(now_ms)) {
@@ -133,7 +128,7 @@ impl Work<'_> {
             Outcome::Found(found) if is_head(&found.value) && self.needs_pairs() => {
                 service.redis.large().insert(self.name);
             }
-            Outcome::Failed(Failure::Unknown) if self.locked.is_none() && self.steps.iter().all(is_read) => {}
+            Outcome::Failed(Failure::Unknown) if self.steps.iter().all(is_read) => {}
             _ => return outcome,
         }
 
@@ -270,26 +265,10 @@ pub(super) async fn fetch_lines(service: &Service, mut names: Vec<&str>, share: 
 }
 
 /// Runs one step at the home of its key. The caller has memory for the reply.
-pub(super) async fn at_home(
-    service: &Service,
-    locked: Option<&LockedKeys>,
-    name: &str,
-    step: &'static str,
-    argument: Option<&Bytes>,
-) -> Result<Reply, Reply> {
-    let arguments = [step.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
-    let program = Program { steps: vec![Step { arguments }], ..Program::default() };
-
-    let answer = match (service.cache.partition(name), locked) {
-        (Some(partition), Some(locked)) => {
-            let access = locked.update(program.encode_to_vec().into());
-            match service.cache.request(partition, name, access).await {
-                Outcome::Updated(answer) => answer,
-                other => return Err(failure(&other)),
-            }
-        }
-        (partition, _) => update(service, partition, name, program).await?,
-    };
+pub(super) async fn at_home(service: &Service, name: &str, step: &'static str) -> Result<Reply, Reply> {
+    let program =
+        Program { steps: vec![Step { arguments: vec![step.into(), Bytes::new()] }], ..Program::default() };
+    let answer = update(service, service.cache.partition(name), name, program).await?;
 
     let list = List::decode(answer).map_err(|_| Reply::unknown())?;
     match list.into_replies().pop().ok_or_else(Reply::unknown)? {
@@ -341,7 +320,7 @@ pub(super) fn skipped() -> Reply {
     Reply::Error("TRYAGAIN an earlier command has failed; this one had no effect".into())
 }
 
-fn not_upgraded() -> Reply {
+pub(super) fn not_upgraded() -> Reply {
     Reply::Error("TRYAGAIN this member is catching up, or not all members are upgraded yet".into())
 }
 

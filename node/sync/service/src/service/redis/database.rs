@@ -110,8 +110,7 @@ async fn next_keys(
 
     if let Some(wanted) = filter.kind.clone().map(Reply::Status) {
         for chunk in std::mem::take(&mut names).chunks(KEYS_AT_ONCE) {
-            let kinds =
-                try_join_all(chunk.iter().map(|name| at_home(service, None, name, "type", None))).await?;
+            let kinds = try_join_all(chunk.iter().map(|name| at_home(service, name, "type"))).await?;
             for (name, kind) in chunk.iter().zip(kinds) {
                 if kind == wanted {
                     names.push(name.clone());

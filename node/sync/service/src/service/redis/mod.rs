@@ -51,8 +51,8 @@
 //! # The other modules
 //!
 //! [`scripts`] finds the script for `EVAL` and its relatives. [`database`] has the commands for a whole database, such as
-//! `SCAN`. [`multi_key`] has `RENAME` and `MSETNX` until all members support transactions. [`memory`] counts a command's
-//! replies towards the share. [`closing`] lets a shutdown wait for the commands that are running.
+//! `SCAN`. [`memory`] counts a command's replies towards the share. [`closing`] lets a shutdown wait for the commands that are
+//! running.
 
 mod batch;
 mod burst;
@@ -61,7 +61,6 @@ mod closing;
 mod connection;
 mod database;
 mod memory;
-mod multi_key;
 mod pipeline;
 mod run;
 mod scripts;

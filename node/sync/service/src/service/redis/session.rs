@@ -20,7 +20,7 @@ use quartet_redis::{Reply, key};
 use quartet_security::{Peer, Security};
 
 use super::batch::Batch;
-use super::cache::{full, is_interruption, skipped};
+use super::cache::{full, is_interruption, not_upgraded, skipped};
 use super::scripts::{self, Scripts};
 use super::transaction::Transaction;
 use crate::service::Service;
@@ -167,12 +167,13 @@ impl Session {
     async fn run(&mut self, commands: Vec<Vec<Bytes>>, share: &mut Share, origin: Origin) -> Vec<Reply> {
         let sources: Vec<_> = commands.iter().filter_map(|arguments| scripts::source(arguments)).collect();
 
-        let replies =
-            if needs_isolation(&commands, origin) && self.service.cache.supports_transactions().await {
-                Box::pin(self.run_isolated(commands, share)).await
-            } else {
-                self.run_by_key(commands, share, origin).await
-            };
+        let replies = if !needs_isolation(&commands, origin) {
+            self.run_by_key(commands, share, origin).await
+        } else if self.service.cache.supports_updates().await {
+            Box::pin(self.run_isolated(commands, share)).await
+        } else {
+            vec![not_upgraded(); commands.len()]
+        };
 
         // The client may count a script as sent, whatever the reply.
         if !sources.is_empty() && replies.iter().any(|reply| is_interruption(reply) || *reply == skipped()) {
@@ -189,10 +190,7 @@ impl Session {
         origin: Origin,
     ) -> Vec<Reply> {
         let service = Arc::clone(&self.service);
-        let is_transaction = origin == Origin::Exec;
-        let may_fill = origin == Origin::Fill;
-
-        let mut batch = Batch::new(&service, share, is_transaction, may_fill);
+        let mut batch = Batch::new(&service, share, origin == Origin::Fill);
         for arguments in commands {
             // The check is repeated, because a token may have changed since the command was queued.
             match self.allowed(&arguments) {

@@ -98,7 +98,8 @@ impl Runtime {
     }
 }
 
-/// Whether the program writes a value that comes from another key.
+/// Whether the program writes a value that comes from another key. Remove after 0.8: a rename is a run, except from a member
+/// of 0.7.0 that catches up.
 fn is_rename(program: &Program) -> bool {
     program.steps.iter().any(|step| step.is(RESTORE) || step.is(RESTORE_NEW))
 }

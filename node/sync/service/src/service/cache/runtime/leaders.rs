@@ -9,7 +9,6 @@ use quartet_raft::{Index, MemberId, Role, Standing};
 use quartet_replica::GroupId;
 
 use super::{CONFIRM_AGAIN, Runtime, clock, new_cache};
-use crate::service::level::HANDOVER_VERSION;
 
 /// A later confirmation would be of no use.
 const CONFIRM_TIMEOUT: Duration = quartet_cache::LEASE_MAX;
@@ -101,9 +100,7 @@ impl Runtime {
     async fn take_over(self) {
         let report = self.0.shell.report().await;
         // A member that has crashed is not connected, so no home waits for its values.
-        let connected =
-            self.0.shell.versions().into_iter().filter(|(_, version)| *version >= HANDOVER_VERSION);
-        let connected: BTreeSet<_> = connected.map(|(id, _)| id).collect();
+        let connected: BTreeSet<_> = self.0.shell.versions().into_keys().collect();
         self.step(|cache, now| {
             for group in report.groups.iter().filter(|group| group.role == Role::Leader) {
                 let (partition, term) = (u32::from(group.group.0), group.term.0);

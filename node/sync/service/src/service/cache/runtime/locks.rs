@@ -8,11 +8,9 @@ use quartet_cache::Outcome;
 use quartet_cache::message::{BurstStep, Transaction};
 use tokio::task::JoinHandle;
 
-use super::{Access, CONFIRM_AGAIN, Request, Runtime, TIMEOUT, clock};
-use crate::partition::{BURST_LEVEL, TRANSACTION_LEVEL, TRANSACTION_VERSION};
+use super::{Access, Request, Runtime, clock};
+use crate::partition::RELEASED_LEVEL;
 
-/// For so long after its start, a member may not have applied the level of its partitions yet.
-const CATCH_UP_TIME: Duration = Duration::from_secs(30);
 const RENEW_AFTER: Duration = Duration::from_millis(500);
 /// Readers wait for the locks that a burst already has, so it does not wait long for the others.
 const BURST_LOCK_TIME: Duration = Duration::from_millis(100);
@@ -23,27 +21,11 @@ pub(in crate::service) struct LockedKeys {
     transaction: String,
     partitions: BTreeSet<u32>,
     renewals: JoinHandle<()>,
-    /// False during an upgrade, if a home has no locks yet.
-    pub(in crate::service) is_enforced: bool,
     /// They belong to a burst that has not got all its locks, and so has sent no writes.
     is_incomplete_burst: bool,
 }
 
 impl Runtime {
-    /// Whether all members support transactions. Waits for that a little after a start, unless an older member is connected.
-    pub(in crate::service) async fn supports_transactions(&self) -> bool {
-        let deadline = (clock::now() + TIMEOUT / 2).min(self.0.started_at + CATCH_UP_TIME);
-        let has_level = |partition: u16| self.0.log.has_level(partition.into(), TRANSACTION_LEVEL);
-        while !self.0.shell.groups().is_some_and(|partitions| (0..partitions).all(has_level)) {
-            let has_older_member = self.0.shell.versions().values().any(|it| *it < TRANSACTION_VERSION);
-            if has_older_member || clock::now() >= deadline {
-                return false;
-            }
-            tokio::time::sleep(CONFIRM_AGAIN).await;
-        }
-        true
-    }
-
     /// Runs an update of several keys at their home. Without `locked`, they are locked only for that.
     pub(in crate::service) async fn update_together(
         &self,
@@ -77,14 +59,14 @@ impl Runtime {
         Some(locked)
     }
 
-    /// Locks the keys of all partitions at once. None if a home refuses or is slow, or not all members support bursts.
+    /// Locks the keys of all partitions at once. None if a home refuses or is slow.
     ///
     /// The caller must write all keys, because the homes drop their values otherwise.
     pub(in crate::service) async fn lock_burst(
         &self,
         names: BTreeMap<u32, Vec<String>>,
     ) -> Option<LockedKeys> {
-        if !names.keys().all(|partition| self.0.log.has_level(*partition, BURST_LEVEL)) {
+        if !names.keys().all(|partition| self.0.log.has_level(*partition, RELEASED_LEVEL)) {
             return None;
         }
         let deadline = clock::now() + BURST_LOCK_TIME;
@@ -110,19 +92,6 @@ impl Runtime {
         Some(locked)
     }
 
-    /// Locks one key after the other, until all members support transactions. None if a key was not locked in time.
-    pub(in crate::service) async fn lock(&self, names: BTreeSet<&str>) -> Option<LockedKeys> {
-        let partitions = names.iter().map(|name| self.partition(name)).collect::<Option<BTreeSet<_>>>()?;
-        let mut locked = self.begin_transaction(partitions);
-        for name in names {
-            let (partition, lock) = (self.partition(name)?, Access::Lock(locked.transaction.clone()));
-            self.supports_updates(partition).await.then_some(())?;
-            let Outcome::Updated(answer) = self.request(partition, name, lock).await else { return None };
-            locked.is_enforced &= !answer.is_empty();
-        }
-        Some(locked)
-    }
-
     /// True while a transaction of this member has locks, and for a moment after that.
     pub(super) fn has_locked_recently(&self) -> bool {
         self.0.state().locked_at.is_some_and(|at| clock::now() < at + 2 * RENEW_AFTER)
@@ -132,14 +101,7 @@ impl Runtime {
         self.0.state().locked_at = Some(clock::now());
         let transaction = new_transaction_id();
         let renewals = tokio::spawn(self.clone().renew_locks(transaction.clone(), partitions.clone()));
-        LockedKeys {
-            runtime: self.clone(),
-            transaction,
-            partitions,
-            renewals,
-            is_enforced: true,
-            is_incomplete_burst: false,
-        }
+        LockedKeys { runtime: self.clone(), transaction, partitions, renewals, is_incomplete_burst: false }
     }
 
     async fn renew_locks(self, transaction: String, partitions: BTreeSet<u32>) {
@@ -157,12 +119,6 @@ impl Runtime {
 
 fn new_transaction_id() -> String {
     uuid::Uuid::new_v4().simple().to_string()
-}
-
-impl LockedKeys {
-    pub(in crate::service) fn update(&self, program: Bytes) -> Access {
-        Access::UpdateLocked(self.transaction.clone(), program)
-    }
 }
 
 impl Drop for LockedKeys {

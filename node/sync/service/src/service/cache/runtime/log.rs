@@ -4,7 +4,6 @@
 //! put of an earlier home cannot change a value that the new one has read.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -37,14 +36,9 @@ impl Log {
         Self { replicated: Replicated { shell }, gauges, epochs: Mutex::default() }
     }
 
-    /// Whether all members support updates and durable keys.
-    pub(super) fn is_supported(&self, partition: u32) -> bool {
-        self.has_level(partition, DURABLE_LEVEL)
-    }
-
     pub(super) fn has_level(&self, partition: u32, level: u32) -> bool {
         let gauges = self.gauges.get(partition as usize);
-        gauges.is_some_and(|gauges| gauges.level.load(Ordering::Relaxed) >= level.into())
+        gauges.is_some_and(|gauges| gauges.level() >= level)
     }
 
     /// Complete only after [`Self::open`].
@@ -64,7 +58,7 @@ impl Log {
 
     /// Shuts out earlier homes, once in each term. A home must not act before this has succeeded.
     pub(super) async fn open(&self, partition: u32, term: u64) -> bool {
-        if !self.is_supported(partition) || self.epoch(partition, term).is_some() {
+        if !self.has_level(partition, DURABLE_LEVEL) || self.epoch(partition, term).is_some() {
             return true;
         }
 

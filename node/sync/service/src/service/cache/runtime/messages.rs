@@ -11,7 +11,6 @@ use quartet_cache::message::{Kind, Message};
 use quartet_raft::MemberId;
 
 use super::Runtime;
-use crate::service::level::HANDOVER_VERSION;
 
 /// Messages to one member are sent together up to this size.
 const BUNDLE_BYTES: usize = 32 << 10;
@@ -21,18 +20,13 @@ const RESERVED_MESSAGES_MAX: usize = 64;
 impl Runtime {
     /// Returns the messages that were not sent.
     pub(super) fn send(&self, mut messages: Vec<(MemberId, Kind)>) -> Vec<Kind> {
-        // The versions matter only for bundles, and reading them takes a lock.
-        let versions = (messages.len() > 1).then(|| self.0.shell.versions());
         // This sort keeps the order of each member's messages, and moves each large message once.
         messages.sort_by_cached_key(|(to, _)| *to);
 
         let mut rest = messages.into_iter().peekable();
         let mut unsent = Vec::new();
         while let Some((to, first)) = rest.next() {
-            let version = versions.as_ref().and_then(|by_member| by_member.get(&to));
-            let reads_bundles = version.is_some_and(|version| *version >= HANDOVER_VERSION);
-            let message = if reads_bundles { bundle(to, first, &mut rest) } else { Message::from(first) };
-
+            let message = bundle(to, first, &mut rest);
             let is_sent = self.0.shell.tell(to, message.encode_to_vec().into());
             if !is_sent {
                 unsent.extend(unbundle(message));

@@ -39,13 +39,9 @@ impl Batch<'_> {
         keys.iter().filter(|key| self.service.cache.hit(&key.name).is_none()).count() > FEW_MISSES_MAX
     }
 
-    /// Returns the replies of each key. None if they must be read one after the other: not all members support runs, or the
-    /// keys have several homes and one of them has changed meanwhile.
+    /// Returns the replies of each key. None if they must be read one after the other, because the keys have several homes
+    /// and one of them has changed meanwhile.
     pub(super) async fn read_at_homes(&mut self, keys: &[KeySteps]) -> Option<Vec<Vec<Reply>>> {
-        if !self.service.cache.supports_transactions().await {
-            return None;
-        }
-
         let Answers { replies, stamps } = match self.send_runs(keys, Purpose::Read).await {
             Ok(answers) => answers,
             Err(error) => return Some(self.keep_all(keys, Err(error)).await),

@@ -13,7 +13,7 @@ use quartet_redis::run::{Action, Mode, Report, Run};
 
 use super::{Batch, KeySteps};
 use crate::service::Service;
-use crate::service::redis::cache::{failure, unavailable};
+use crate::service::redis::cache::{failure, not_upgraded, unavailable};
 use crate::service::redis::run::{RUN_REPLY_BYTES_MAX, encode_within_limit};
 use crate::service::transit::{SMALL_BYTES, with_margin};
 
@@ -45,18 +45,14 @@ struct Part<'a> {
 }
 
 impl Batch<'_> {
-    /// Returns the replies of each key. None until all members support runs.
-    pub(super) async fn write_at_homes(&mut self, keys: &[KeySteps]) -> Option<Vec<Vec<Reply>>> {
-        if !self.service.cache.supports_transactions().await {
-            return None;
-        }
-
+    /// Returns the replies of each key.
+    pub(super) async fn write_at_homes(&mut self, keys: &[KeySteps]) -> Vec<Vec<Reply>> {
         let answers = self.send_runs(keys, Purpose::Write).await;
         if let Ok(Answers { replies, .. }) = &answers {
             let puts = replies.iter().flatten().filter(|reply| matches!(reply, Reply::Status(_)));
             self.service.metrics.cache_run(0, puts.count() as u64);
         }
-        Some(self.keep_all(keys, answers.map(|answers| answers.replies)).await)
+        self.keep_all(keys, answers.map(|answers| answers.replies)).await
     }
 
     /// Counts the memory of the replies, or gives each step the error.
@@ -78,6 +74,9 @@ impl Batch<'_> {
     /// A run whose replies are too large had no effect, and is repeated when there is memory for them.
     pub(super) async fn send_runs(&mut self, keys: &[KeySteps], purpose: Purpose) -> Result<Answers, Reply> {
         let service = self.service;
+        if !service.cache.supports_updates().await {
+            return Err(not_upgraded());
+        }
         let parts = by_partition(service, keys)?;
 
         let mut held_bytes = keys.len() * KEY_BYTES;

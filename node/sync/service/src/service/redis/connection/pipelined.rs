@@ -210,7 +210,7 @@ async fn execute_group(service: &Service, class: Class, name: &str, steps: Vec<S
     let result = if class == Class::Publishing {
         service.channels.execute(steps.clone()).await.map(Attempt::Done)
     } else {
-        let works = [Work { name, steps: &steps, reply_bytes_max: SMALL_BYTES, locked: None }];
+        let works = [Work { name, steps: &steps, reply_bytes_max: SMALL_BYTES }];
         attempt(service, &works, false).await.pop().unwrap_or_else(|| Err(Reply::unknown()))
     };
 

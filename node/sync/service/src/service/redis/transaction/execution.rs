@@ -71,7 +71,7 @@ impl Transaction<'_> {
         let mut reply_bytes_max = SMALL_BYTES;
         loop {
             self.memory.hold(reply_bytes_max).await?;
-            let works = [Work { name: &name, steps: &steps, reply_bytes_max, locked: None }];
+            let works = [Work { name: &name, steps: &steps, reply_bytes_max }];
             match attempt(self.service, &works, false).await.pop().ok_or_else(Reply::unknown)?? {
                 Attempt::TooLarge(bytes) => reply_bytes_max = with_margin(bytes),
                 Attempt::Done(replies) => {
