@@ -24,23 +24,10 @@ pub fn pasted<'de, D: Deserializer<'de>, T: From<String> + Default>(deserializer
     Ok(text.map(|text| unmarked(&text).to_owned().into()).unwrap_or_default())
 }
 
-/// Whether the bytes start with the byte order mark of UTF-16, which Windows PowerShell writes.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
-}
-
-/// Reads UTF-8, or UTF-16 that has a byte order mark. The result has no mark.
+/// Reads UTF-8, or UTF-16 that has a byte order mark, which Windows PowerShell writes. The result has no mark.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    if !is_utf16(bytes) {
-        let text = std::str::from_utf8(bytes);
-        let text = text.map_err(|error| format!("byte {} is not UTF-8", error.valid_up_to() + 1))?;
-        return Ok(unmarked(text).into());
-    }
-    let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
-    let (pairs, odd) = bytes[2..].as_chunks();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    let text = text.ok().filter(|_| odd.is_empty());
-    text.map(Cow::Owned).ok_or_else(|| "it starts like UTF-16, but is not valid UTF-16".to_owned())
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if has_errors { Err(format!("it is not valid {}", encoding.name())) } else { Ok(text) }
 }
 
 /// Percent-encodes text as one part of a URL: a segment of the path, a value in the query, a user or a password.
@@ -57,7 +44,7 @@ mod tests {
 
     #[test]
     fn other_encodings_are_refused_with_the_cause() {
-        assert_eq!(decode(b"caf\xe9").unwrap_err(), "byte 4 is not UTF-8");
+        assert_eq!(decode(b"caf\xe9").unwrap_err(), "it is not valid UTF-8");
         assert!(decode(b"\xff\xfea\0b").unwrap_err().contains("UTF-16"));
     }
 

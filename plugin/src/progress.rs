@@ -26,10 +26,7 @@ fn amounts(bytes: u64, total: Option<u64>) -> String {
 }
 
 fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
-    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift > 0).unwrap_or((10_u32, "KiB"));
-    let tenths = bytes.saturating_mul(10) >> shift;
-    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 #[cfg(test)]
@@ -43,8 +40,8 @@ mod tests {
         let shown = |work: Value| rows(&json!({"progress": [work]}))[0]["progress"].clone();
         let quarter = json!({"bytes": 384 << 20, "totalBytes": 1536 << 20});
         assert_eq!(shown(quarter), "[#####...............] 25 %, 384.0 MiB of about 1.5 GiB");
-        assert_eq!(shown(json!({"bytes": 512})), "0.5 KiB");
-        assert_eq!(shown(json!({"bytes": 0, "totalBytes": 0})), "0.0 KiB");
+        assert_eq!(shown(json!({"bytes": 512})), "512 B");
+        assert_eq!(shown(json!({"bytes": 0, "totalBytes": 0})), "0 B");
         assert_eq!(shown(json!({"task": "Copy"})), Value::Null);
     }
 }

@@ -75,7 +75,7 @@ async fn publish_lines(
     message: impl Fn(String) -> NewMessage,
 ) -> anyhow::Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    for line in stdin::lines()? {
+    for line in stdin::lines() {
         let line = line?;
         if batch.len() == BATCH_MAX || bytes + line.len() > BATCH_BYTES_MAX {
             publish(client, queue, std::mem::take(&mut batch)).await?;

@@ -1,9 +1,10 @@
 //! Standard input.
 
-use std::io::{BufRead, Cursor, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::os::fd::AsFd;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use quartet_input::text;
 
 /// Stands for standard input in place of a file or a value.
@@ -21,26 +22,17 @@ pub(crate) fn whole() -> anyhow::Result<Vec<u8>> {
 }
 
 /// Lines of text, without line breaks and byte order marks. Files that were joined have a mark each.
-pub(crate) fn lines() -> anyhow::Result<impl Iterator<Item = anyhow::Result<String>>> {
+pub(crate) fn lines() -> impl Iterator<Item = anyhow::Result<String>> {
     lines_of(std::io::stdin().lock())
 }
 
-fn lines_of(
-    mut input: impl BufRead + 'static,
-) -> anyhow::Result<impl Iterator<Item = anyhow::Result<String>>> {
-    let mut start = Vec::new();
-    input.by_ref().take(2).read_to_end(&mut start).context(FAILED)?;
-    let (is_utf16, input) = (text::is_utf16(&start), Cursor::new(start).chain(input));
-    let input: Box<dyn BufRead> = if is_utf16 {
-        let decoded = text::decode(&read_all(input)?).map_err(|why| anyhow!("{FAILED}: {why}"))?.into_owned();
-        Box::new(Cursor::new(decoded))
-    } else {
-        Box::new(input)
-    };
-    Ok(input.lines().zip(1_u64..).map(|(line, number)| {
+/// Reads UTF-8, or UTF-16 that has a byte order mark.
+fn lines_of(input: impl Read) -> impl Iterator<Item = anyhow::Result<String>> {
+    let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+    BufReader::new(decoded).lines().zip(1_u64..).map(|(line, number)| {
         let line = line.with_context(|| format!("cannot read line {number} of standard input"))?;
         Ok(text::unmarked(&line).to_owned())
-    }))
+    })
 }
 
 fn read_all(input: impl Read) -> anyhow::Result<Vec<u8>> {
@@ -55,7 +47,7 @@ mod tests {
     use super::*;
 
     fn read(saved: impl Into<Vec<u8>>) -> anyhow::Result<Vec<String>> {
-        lines_of(Cursor::new(saved.into()))?.collect()
+        lines_of(saved.into().as_slice()).collect()
     }
 
     #[test]

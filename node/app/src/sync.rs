@@ -152,7 +152,7 @@ impl Cluster {
 /// Each value is a JSON list, or has patterns between commas or line breaks.
 fn patterns(values: &[String]) -> anyhow::Result<Vec<String>> {
     let mut all = Vec::new();
-    for value in values.iter().map(|value| value.trim_start_matches('\u{feff}').trim()) {
+    for value in values.iter().map(|value| quartet_input::text::unmarked(value).trim()) {
         if value.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '\'', ']'])) {
             let list = serde_json::from_str::<Vec<String>>(value);
             all.extend(list.context(r#"a list must be JSON, like ["session:*", "cart:*"]"#)?);

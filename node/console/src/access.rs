@@ -81,7 +81,7 @@ impl Login {
             tracing::warn!(file = %file.display(), %error, "cannot read the token");
             Denied::Refused("The console cannot read its token.")
         })?;
-        let token = token.trim_start_matches('\u{feff}').trim();
+        let token = quartet_input::text::unmarked(&token).trim();
         if token.is_empty() {
             Err(Denied::Refused("The console's token is empty."))
         } else {

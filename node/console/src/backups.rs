@@ -119,7 +119,7 @@ mod tests {
         let all = resources(Some(&backups));
         for resource in &all {
             let page = get(resource, &resource.path()).await;
-            for text in [NAME, started_at, "20 MiB", "BackupFailed", "&lt;AccessDenied&gt;"] {
+            for text in [NAME, started_at, "20.0 MiB", "BackupFailed", "&lt;AccessDenied&gt;"] {
                 assert!(page.contains(text), "no {text} in {page}");
             }
             let listed: Value = serde_json::from_str(&get(resource, "/api").await).unwrap();

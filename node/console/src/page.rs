@@ -214,13 +214,7 @@ pub(crate) fn number(number: u64) -> String {
 
 /// `1.5 MiB`
 pub(crate) fn bytes(bytes: u64) -> String {
-    let mut unit = 0;
-    let mut rest = bytes;
-    while rest >= 10 * 1024 && unit < 4 {
-        rest /= 1024;
-        unit += 1;
-    }
-    format!("{} {}", number(rest), ["B", "KiB", "MiB", "GiB", "TiB"][unit])
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 /// `200 of 1,000 locks`, if not all are shown.
@@ -239,7 +233,7 @@ mod tests {
     #[test]
     fn numbers_and_sizes_are_readable() {
         assert_eq!([0, 999, 1000, 1_234_567].map(number), ["0", "999", "1,000", "1,234,567"]);
-        assert_eq!([0, 10_239, 10_240, 5 << 30].map(bytes), ["0 B", "10,239 B", "10 KiB", "5,120 MiB"]);
+        assert_eq!([0, 1536, 5 << 30].map(bytes), ["0 B", "1.5 KiB", "5.0 GiB"]);
         assert_eq!([5, 119, 120, 7200, 200_000].map(span), ["5s", "119s", "2m", "2h", "2d"]);
     }
 }

@@ -10,7 +10,7 @@ mod spread;
 pub mod stateful_set;
 pub mod user;
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use quartet_crds::common::PodMetadata;
@@ -145,13 +145,5 @@ pub fn hash<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> String {
         hasher.update(text);
         hasher.update(b"\n");
     }
-    hex(&hasher.finalize()[..8])
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    hex::encode(&hasher.finalize()[..8])
 }

@@ -109,7 +109,7 @@ pub(super) fn has_lower_case_names(text: &str) -> bool {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.trim_start_matches('\u{feff}').lines().map(str::trim)
+    quartet_input::text::unmarked(text).lines().map(str::trim)
 }
 
 /// Returns `NAME = VALUE` with the name as in the MariaDB documentation, or None if the line has no setting.

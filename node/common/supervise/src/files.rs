@@ -30,7 +30,7 @@ pub fn text(path: &Path) -> Result<String, FileError> {
         return Err(failed(io::Error::new(io::ErrorKind::FileTooLarge, format!("{size} bytes"))));
     }
     let text = std::fs::read_to_string(path).map_err(failed)?;
-    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+    Ok(quartet_input::text::line(&text).to_owned())
 }
 
 pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {

@@ -241,7 +241,7 @@ mod tests {
     async fn the_list_has_sizes_and_an_unknown_size_is_not_zero() {
         let page = shown(None).await;
         let (backups, closed) = page.split_once(">closed</a>").unwrap();
-        assert!(backups.contains(">1,234<") && backups.contains(">20 MiB<"), "{page}");
+        assert!(backups.contains(">1,234<") && backups.contains(">20.0 MiB<"), "{page}");
         assert!(closed.contains(">unknown<") && !closed.contains("0 B"), "{page}");
     }
 

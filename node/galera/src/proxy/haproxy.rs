@@ -171,14 +171,12 @@ impl Haproxy {
 /// Writes the file atomically. Only the own user can read it, because it contains passwords.
 fn write(path: &Path, text: &str) -> Result<(), Error> {
     use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
 
     let put = || {
-        let partial = path.with_extension("partial");
-        let mut options = std::fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
         file.write_all(text.as_bytes())?;
-        std::fs::rename(&partial, path)
+        file.persist(path)?;
+        Ok(())
     };
     put().map_err(|source| Error::Write { path: path.to_owned(), source })
 }

@@ -1,5 +1,6 @@
 //! Returns a file's content or one range of it. Each chunk is checked before it is sent.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -11,7 +12,6 @@ use axum::response::{IntoResponse, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quartet_serve::Refusal;
 
-use super::range::{self, Wanted};
 use super::request;
 use crate::download::{Download, Unreadable};
 use crate::names::timestamp;
@@ -33,6 +33,16 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'`')
     .remove(b'|')
     .remove(b'~');
+
+/// What the header `Range` asks for (RFC 9110, section 14).
+#[derive(Debug, PartialEq, Eq)]
+enum Wanted {
+    /// Also for a header that cannot be read, and for several parts.
+    Whole,
+    /// Not empty, and within the file.
+    Part(Range<u64>),
+    Unsatisfiable,
+}
 
 pub(super) async fn head(
     State(storage): State<Arc<Storage>>,
@@ -141,7 +151,15 @@ fn wanted(headers: &HeaderMap, file: &File) -> Wanted {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let is_same =
         text(header::IF_RANGE).is_none_or(|known| is_tag_of(known, file) || known == modified(file));
-    text(header::RANGE).filter(|_| is_same).map_or(Wanted::Whole, |it| range::wanted(it, file.size_bytes))
+    let asked = text(header::RANGE).filter(|_| is_same);
+    let Some(Ok(range)) = asked.map(s3s::dto::Range::parse) else { return Wanted::Whole };
+
+    match range.check(file.size_bytes) {
+        // The end of an empty file is satisfiable, but `Content-Range` cannot express it.
+        Ok(part) if part.is_empty() => Wanted::Whole,
+        Ok(part) => Wanted::Part(part),
+        Err(_) => Wanted::Unsatisfiable,
+    }
 }
 
 #[cfg(test)]
@@ -154,6 +172,19 @@ mod tests {
 
     fn headers(lines: &[(HeaderName, &str)]) -> HeaderMap {
         lines.iter().map(|(name, value)| (name.clone(), HeaderValue::from_str(value).unwrap())).collect()
+    }
+
+    #[test]
+    fn a_range_ends_with_the_file_and_other_headers_are_ignored() {
+        for (range, size_bytes, expected) in [
+            ("bytes=-99", 10, Wanted::Part(0..10)),
+            ("bytes=0-", 0, Wanted::Unsatisfiable),
+            ("bytes=-99", 0, Wanted::Whole),
+            ("bytes=0-1,3-4", 10, Wanted::Whole),
+            ("lines=1-2", 10, Wanted::Whole),
+        ] {
+            assert_eq!(wanted(&headers(&[(header::RANGE, range)]), &File { size_bytes, ..file() }), expected);
+        }
     }
 
     #[test]

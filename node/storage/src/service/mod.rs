@@ -5,7 +5,6 @@ mod content;
 mod files;
 mod nodes;
 mod queue;
-mod range;
 mod register;
 mod request;
 

@@ -64,5 +64,5 @@ impl Unfollowed {
 }
 
 fn size(bytes: u64) -> String {
-    if bytes < 1 << 20 { format!("{} KiB", bytes >> 10) } else { format!("{} MiB", bytes >> 20) }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
