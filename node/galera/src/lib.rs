@@ -15,7 +15,7 @@
 //! | [`compare`] | finds tables whose rows differ between members |
 //! | `unreplicated` | events, sequences and failed statements, which Galera does not keep equal |
 //! | [`trial`] | tests Quartet's library with a new version of MariaDB |
-//! | `health` | finds the faults of a server that keeps running |
+//! | `findings` | finds the faults of a server that keeps running |
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
 //! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
@@ -26,7 +26,7 @@
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |
 //!
-//! Imports point one way: `manager` → `health`, `import` → `backup` → `compare`, `unreplicated` → `binlog`, `schema`, `examine`, `member` → `server`.
+//! Imports point one way: `manager` → `findings`, `import` → `backup` → `compare`, `unreplicated` → `binlog`, `schema`, `examine`, `member` → `server`.
 
 pub mod admin;
 mod backup;
@@ -35,7 +35,7 @@ pub mod compare;
 pub mod decide;
 mod error;
 pub mod examine;
-mod health;
+mod findings;
 mod import;
 pub mod inputs;
 pub mod manager;

@@ -21,7 +21,7 @@ pub struct Published {
     pub status: Option<Status>,
     /// This member's name in the proxies' configuration.
     pub member_name: String,
-    pub findings: Findings,
+    pub compared: Compared,
 }
 
 /// Whether proxies send clients to this member.
@@ -40,7 +40,7 @@ pub enum Route {
 
 /// The result of comparing rows with the previous member.
 #[derive(Clone, Debug, Default)]
-pub struct Findings {
+pub struct Compared {
     /// Some tables (`database.table`) whose rows differ.
     pub differing: Vec<String>,
     /// How many tables are not known to be equal. None before the first list of tables.

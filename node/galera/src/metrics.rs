@@ -58,9 +58,9 @@ pub(crate) fn registry(published: &Published) -> Registry {
     registry.register(
         "galera_rows_differ",
         "1 if a table has other rows than on the previous member",
-        flag(!published.findings.differing.is_empty()),
+        flag(!published.compared.differing.is_empty()),
     );
-    if let Some(tables) = published.findings.unverified {
+    if let Some(tables) = published.compared.unverified {
         let help = "Tables whose rows are not known to be equal to those of the previous member";
         registry.register(
             "galera_tables_unverified",

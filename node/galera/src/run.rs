@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::backup::Databases;
 use crate::backup::archive::{Archiver, logs};
 use crate::compare::{self, Comparison};
-use crate::health::Health;
+use crate::findings::Checker;
 use crate::import::{self, Importer};
 use crate::inputs::{self, Inputs};
 use crate::manager::{Command, Manager, Parts};
@@ -117,21 +117,21 @@ struct Shared {
     children: Children,
     peers: Peers,
     proxies: Proxies,
-    health: Health,
+    checker: Checker,
     commands: mpsc::Sender<Command>,
 }
 
 /// What only [`start_tasks`] needs.
 struct TaskParts {
     consistency: watch::Receiver<Consistency>,
-    findings: watch::Sender<compare::Findings>,
+    compared: watch::Sender<compare::Compared>,
     library: UnixListener,
     version: Result<Version, VersionError>,
     searching: JoinHandle<()>,
     checking: JoinHandle<()>,
 }
 
-/// Also starts the two tasks that inform the manager: the search for other members, and the health checks.
+/// Also starts the two tasks that inform the manager: the search for other members, and the checks in `findings`.
 fn build_parts(
     options: Arc<Options>,
     opened: Opened,
@@ -145,7 +145,7 @@ fn build_parts(
     let proxies = Proxies::default();
     tracing::info!(ordinal = options.ordinal, incarnation = %identity.incarnation, "managing a member");
     let version = installed.version.clone();
-    let findings = watch::Sender::default();
+    let compared = watch::Sender::default();
     let (manager, published) = Manager::new(Parts {
         options: Arc::clone(&options),
         volume: Arc::clone(&volume),
@@ -154,7 +154,7 @@ fn build_parts(
         inputs,
         peers: peers.clone(),
         proxies: proxies.clone(),
-        findings: findings.subscribe(),
+        compared: compared.subscribe(),
         identity,
         history,
         commands: commanded,
@@ -165,13 +165,13 @@ fn build_parts(
         tokio::spawn(peers.clone().search(options.address, Arc::clone(&volume), published.clone()));
     let client = PeerClient::new(&options, peers.clone()).map_err(RunError::Client)?;
     let sql = Sql::new(&options.run_dir.join(SOCKET));
-    let (health, checking) = Health::start(sql.clone(), proxies.clone(), volume.manager_folder());
-    let manager = manager.with_repairs(consistency.clone(), client.clone()).with_health(health.clone());
+    let (checker, checking) = Checker::start(sql.clone(), proxies.clone(), volume.manager_folder());
+    let manager = manager.with_repairs(consistency.clone(), client.clone()).with_checker(checker.clone());
 
     let outcomes = ddl::outcome::Outcomes::default();
     let members = Unreplicated { options, sql, volume, client, published, outcomes };
-    let shared = Shared { members, children, peers, proxies, health, commands };
-    Ok((manager, shared, TaskParts { consistency, findings, library, version, searching, checking }))
+    let shared = Shared { members, children, peers, proxies, checker, commands };
+    Ok((manager, shared, TaskParts { consistency, compared, library, version, searching, checking }))
 }
 
 /// What the tasks contribute to the two ports.
@@ -183,7 +183,7 @@ struct Routes {
 
 /// Returns the tasks in the order in which they are aborted.
 fn start_tasks(shared: &Shared, parts: TaskParts) -> Result<(Vec<JoinHandle<()>>, Routes), RunError> {
-    let TaskParts { consistency, findings, library, version, searching, checking } = parts;
+    let TaskParts { consistency, compared, library, version, searching, checking } = parts;
     let members = &shared.members;
 
     let comparison = Comparison {
@@ -193,7 +193,7 @@ fn start_tasks(shared: &Shared, parts: TaskParts) -> Result<(Vec<JoinHandle<()>>
         settings: consistency,
         published: members.published.clone(),
     };
-    let comparing = tokio::spawn(comparison.run(findings));
+    let comparing = tokio::spawn(comparison.run(compared));
 
     let repairing = tokio::spawn(members.clone().run(library));
     let for_members = members
@@ -208,7 +208,7 @@ fn start_tasks(shared: &Shared, parts: TaskParts) -> Result<(Vec<JoinHandle<()>>
     let archiver = Archiver::new(members.clone());
     let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
     let backups = backup_routes(shared, archiver, version);
-    let for_operator = backups.merge(importer.router()).merge(shared.health.findings.routes());
+    let for_operator = backups.merge(importer.router()).merge(shared.checker.findings.routes());
     let importing = tokio::spawn(importer.run());
 
     let mut tasks = vec![comparing, repairing, measuring, importing, searching, checking];
@@ -249,7 +249,7 @@ fn serve(ports: Ports, shared: &Shared, routes: Routes) -> ([Server; 2], watch::
     );
     let service = service::router(published.clone(), shared.proxies.clone(), options.security.clone())
         .layer(Extension(samples))
-        .layer(Extension(shared.health.findings.clone()))
+        .layer(Extension(shared.checker.findings.clone()))
         .merge(for_members);
 
     let (applied, revision) = watch::channel(String::new());

@@ -8,6 +8,7 @@
 //! | `upload`, `read`, `download` | write a block to all its owners at once; read it from any of them, with checksums |
 //! | `repair`, `sweep`, `scrub` | fetch missing copies; delete unused blocks; find missing and damaged copies |
 //! | `absence` | files with copies on members that are down |
+//! | `findings` | reports a failing volume |
 //! | `pins` | the blocks that downloads still need |
 //! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
 //! | `backup` | sends blocks to a bucket, and fetches them from there |
@@ -23,6 +24,7 @@ pub mod blocks;
 mod clock;
 mod download;
 mod exchange;
+mod findings;
 mod join;
 mod leader;
 mod memory;

@@ -1,7 +1,7 @@
 //! The faults that a running member reports about itself, for all roles.
 //!
-//! A role tells its [`Findings`] what it sees, and serves them to the operator and to Prometheus. Nothing in a member
-//! reads them to decide anything, so a wrong finding cannot cause an outage.
+//! A role's module `findings` tells its [`Findings`] what it sees. They are served to the operator and to Prometheus.
+//! Nothing in a member reads them to decide anything, so a wrong finding cannot cause an outage.
 //!
 //! | module | |
 //! |---|---|
@@ -9,10 +9,12 @@
 //! | `volume` | the probe of the volume, and errors of real reads and writes |
 //! | `damage` | the record of damaged data, which survives a restart |
 //! | `blockers` | tells a transaction that blocks others from a queue that advances |
+//! | `lasting` | tells a fault that lasts from a short peak |
 //! | `service` | the routes and the metric |
 
 mod blockers;
 mod damage;
+mod lasting;
 mod requests;
 mod service;
 mod volume;
@@ -27,6 +29,7 @@ use tokio::time::Instant;
 pub use crate::blockers::Blockers;
 use crate::damage::Damage;
 pub use crate::damage::UNKNOWN_PLACE;
+pub use crate::lasting::Lasting;
 use crate::requests::Requests;
 
 /// How long a finding stays after the last event that showed it. A client that retries once a minute keeps it raised.

@@ -17,9 +17,9 @@
 mod admin;
 mod backup;
 mod draining;
+mod findings;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
-mod health;
 mod levels;
 mod member;
 mod metrics;
@@ -37,7 +37,7 @@ mod traffic;
 
 pub use backup::Snapshots;
 pub use draining::DrainStart;
-pub use health::Limits;
+pub use findings::Limits;
 pub use levels::Levels;
 pub use member::{Member, Standings};
 pub use request::{Keyed, refusal};

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::routes::Served;
-use crate::{About, Role, Shell, Snapshots, admin, health, newest_cluster};
+use crate::{About, Role, Shell, Snapshots, admin, findings, newest_cluster};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -213,14 +213,14 @@ fn start_tasks<R: Role>(
     let restore = restoring.filter(|_| is_first).map(|backups| snapshots.clone().restore(backups));
     let follow = OptionFuture::from(cluster_file.map(|file| newest_cluster::follow(file, shell.clone())));
     let ports = std::iter::once(http).chain(role_ports.iter().map(|(port, _)| port));
-    let health = health::watch(shell, handle.clone(), ports.collect(), role.group_word());
+    let checks = findings::watch(shell, handle.clone(), ports.collect(), role.group_word());
 
     let work = join5(
         follow,
         Arc::clone(role).work(),
         OptionFuture::from(restore),
         shell.catch_up_and_take_share(handle),
-        join(health, shell.findings().clone().probe_volume(settings.data.clone())),
+        join(checks, shell.findings().clone().probe_volume(settings.data.clone())),
     );
     tokio::spawn(work.map(drop))
 }

@@ -12,7 +12,7 @@ use quartet_replica::GroupId;
 use quartet_replica::runtime::Handle;
 
 use crate::draining::{DrainStart, Draining};
-use crate::health::Limits;
+use crate::findings::Limits;
 use crate::member::Member;
 use crate::readiness::{self, Readiness};
 use crate::traffic::Traffic;

@@ -17,7 +17,7 @@ use quartet_serve::{Refusal, token};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-pub use crate::member::Findings;
+pub use crate::member::Compared;
 
 use crate::Options;
 use crate::error::chain;
@@ -71,7 +71,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    pub(crate) async fn run(self, findings: watch::Sender<Findings>) {
+    pub(crate) async fn run(self, compared: watch::Sender<Compared>) {
         // Without a readable file, all tables are compared again.
         let mut saved: Saved = self.volume.read(SAVED).ok().flatten().unwrap_or_default();
         let (mut progress, mut known_runs) = (Progress::resume(saved.clone()), None);
@@ -80,7 +80,7 @@ impl Comparison {
             tokio::time::sleep(std::mem::replace(&mut pause, IDLE)).await;
             if self.settings.borrow().skip_comparison {
                 (progress, known_runs) = (Progress::default(), None);
-                findings.send_replace(Findings::default());
+                compared.send_replace(Compared::default());
                 self.save(&progress, &mut saved).await;
                 continue;
             }
@@ -111,7 +111,7 @@ impl Comparison {
                 continue;
             };
             match done {
-                Ok(()) => publish(&findings, progress.findings()),
+                Ok(()) => publish(&compared, progress.result()),
                 Err(error) if !has_warned => {
                     has_warned = true;
                     tracing::warn!(error, "cannot compare rows with the previous member; retrying");
@@ -162,9 +162,9 @@ impl Comparison {
     }
 }
 
-fn publish(findings: &watch::Sender<Findings>, new: Findings) {
-    let old = findings.send_replace(new);
-    for table in findings.borrow().differing.iter().filter(|table| !old.differing.contains(table)) {
+fn publish(compared: &watch::Sender<Compared>, new: Compared) {
+    let old = compared.send_replace(new);
+    for table in compared.borrow().differing.iter().filter(|table| !old.differing.contains(table)) {
         tracing::error!(table, "the previous member has other rows");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Findings;
+use super::Compared;
 use super::chunk::{Chunk, ChunkRequest, Definitions, ROWS_MAX, RowKey, Table};
 
 /// The members read at different moments, in random order. So a row that clients change is seen only by the same
@@ -155,8 +155,8 @@ impl Progress {
             && !self.differing.contains(table)
     }
 
-    pub(super) fn findings(&self) -> Findings {
-        Findings {
+    pub(super) fn result(&self) -> Compared {
+        Compared {
             differing: self.differing.iter().take(NAMES_MAX).map(Table::to_string).collect(),
             unverified: self
                 .is_listed
@@ -179,7 +179,7 @@ mod tests {
             let chunks = read().map(|rows| Chunk { checksums: rows.into(), ..Chunk::default() });
             progress.compared(request.table, Some(chunks), Instant::now());
         }
-        (progress.findings().differing.len(), progress.findings().unverified)
+        (progress.result().differing.len(), progress.result().unverified)
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
         progress.compared(table, None, later);
         progress.listed(defined_at(2), Instant::now());
         assert_eq!(progress.take_turn(), None, "it is too early to try again");
-        assert_eq!(progress.findings().differing, ["shop.items"]);
+        assert_eq!(progress.result().differing, ["shop.items"]);
         progress.listed(defined_at(2), later);
         assert_eq!(compare(&mut progress, || [[1, 2]; 2]), (0, Some(0)));
         progress.listed(defined_at(2), Instant::now());

@@ -41,7 +41,7 @@ impl Fixture {
             inputs,
             peers: Peers::new(2, quartet_security::Security::default()).unwrap(),
             proxies: Proxies::default(),
-            findings: watch::Sender::default().subscribe(),
+            compared: watch::Sender::default().subscribe(),
             identity,
             history,
             commands: mpsc::channel(1).1,

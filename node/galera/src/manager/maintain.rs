@@ -67,7 +67,7 @@ impl Manager {
             running.cleanup = StartCleanup::RemovingMarkers;
             let volume = Arc::clone(&self.volume);
             let history = running.last_position().map(|position| position.cluster);
-            let findings = self.health.findings.clone();
+            let findings = self.checker.findings.clone();
             self.spawn_blocking_step(move || {
                 Event::MarkersRemoved(step::remove_markers(&volume, history, &findings))
             });

@@ -6,11 +6,11 @@ mod activity;
 mod deadlock;
 mod drain;
 mod evictions;
+mod findings;
 #[cfg(test)]
 mod fixture;
 mod flow_control;
 mod grant;
-mod health;
 mod journal;
 mod last_component;
 mod maintain;
@@ -49,9 +49,9 @@ use crate::decide::Waiting;
 use crate::decide::grant::Permission;
 use crate::decide::view::Phase;
 use crate::examine::{ExamineError, Found};
-use crate::health::Health;
+use crate::findings::Checker;
 use crate::inputs::Inputs;
-use crate::member::Findings;
+use crate::member::Compared;
 use crate::options::Options;
 use crate::peers::Peers;
 use crate::peers::requests::PeerClient;
@@ -141,8 +141,8 @@ pub struct Manager {
     inputs: watch::Receiver<Inputs>,
     peers: Peers,
     proxies: Proxies,
-    findings: watch::Receiver<Findings>,
-    health: Health,
+    compared: watch::Receiver<Compared>,
+    checker: Checker,
     /// The task that stores what the server has logged about damaged data.
     recording_faults: Option<JoinHandle<()>>,
     identity: Identity,
@@ -201,7 +201,7 @@ pub struct Parts {
     pub inputs: watch::Receiver<Inputs>,
     pub peers: Peers,
     pub proxies: Proxies,
-    pub findings: watch::Receiver<Findings>,
+    pub compared: watch::Receiver<Compared>,
     pub identity: Identity,
     /// The history of the volume's data, if it was ever known.
     pub history: Option<Uuid>,
@@ -223,8 +223,8 @@ impl Manager {
             installed,
             peers,
             proxies,
-            findings: parts.findings,
-            health: Health::default(),
+            compared: parts.compared,
+            checker: Checker::default(),
             recording_faults: None,
             identity,
             run: Uuid::new_v4(),
@@ -362,7 +362,7 @@ impl Manager {
         let now = Instant::now();
         self.update_writer(now);
         let published = Arc::new(self.to_publish(now));
-        self.inform_health(published.at, published.status.as_ref());
+        self.inform_checker(published.at, published.status.as_ref());
         let before = self.published.send_replace(Arc::clone(&published)).route;
         if published.route != before {
             tracing::info!(?before, now = ?published.route, "the routing of clients has changed");

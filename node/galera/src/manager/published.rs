@@ -14,12 +14,12 @@ use super::state::State;
 use super::status_poller::{SILENT, StatusResponse};
 use crate::decide::Waiting;
 use crate::inputs::Inputs;
-use crate::member::{Findings, Published, Route};
+use crate::member::{Compared, Published, Route};
 use crate::options::Options;
 use crate::server::status::Status;
 use crate::volume::Identity;
 
-/// For the status, for pings, and for the checks of health.
+/// For the status, for pings, and for the checks in `findings`.
 const OWN_CONNECTIONS: u32 = 3;
 
 impl Published {
@@ -49,7 +49,7 @@ impl Published {
             hung: None,
             status: None,
             member_name,
-            findings: Findings::default(),
+            compared: Compared::default(),
         }
     }
 }
@@ -86,7 +86,7 @@ impl Manager {
             .is_some_and(|still| still <= PROMPT);
         published.hung = running.filter(|running| running.hangs(now)).map(|_| not_responding(HUNG_AFTER));
         published.status = response.as_ref().map(|response| response.status.clone());
-        published.findings = self.findings.borrow().clone();
+        published.compared = self.compared.borrow().clone();
         let position = self.state.position(now);
         let server = response.as_ref().map(|response| {
             let flow_control = running.map(RunningServer::flow_control).unwrap_or_default();

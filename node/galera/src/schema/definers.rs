@@ -23,7 +23,7 @@ const IS_DISABLED: &str =
 const UNUSABLE_VIEW: [u16; 8] = [1142, 1143, 1370, 1356, 1054, 1146, 1305, 1449];
 
 /// Code that does not work as before, or that could not be limited.
-pub(super) struct Finding {
+pub(super) struct Problem {
     pub(super) database: String,
     pub(super) message: String,
 }
@@ -38,8 +38,8 @@ struct Definition {
 }
 
 /// Other definers than the superuser stay. An error with one object does not stop the others.
-pub(super) async fn limit(sql: &Sql, catalog: &Catalog) -> Result<Vec<Finding>, Interrupted> {
-    let mut findings = Vec::new();
+pub(super) async fn limit(sql: &Sql, catalog: &Catalog) -> Result<Vec<Problem>, Interrupted> {
+    let mut problems = Vec::new();
     let mut interrupted = None;
     for code in &catalog.code {
         if code.runs_as_invoker || !is_privileged(&code.definer) {
@@ -57,13 +57,13 @@ pub(super) async fn limit(sql: &Sql, catalog: &Catalog) -> Result<Vec<Finding>, 
         };
         if let Some(problem) = problem {
             tracing::warn!("{code} {problem}");
-            findings.push(Finding {
+            problems.push(Problem {
                 database: code.database.clone(),
                 message: format!("{code} {problem}. {ADVICE}"),
             });
         }
     }
-    interrupted.map_or(Ok(findings), Err)
+    interrupted.map_or(Ok(problems), Err)
 }
 
 /// Whether one of the manager's definers has more privileges than a database's owner.

@@ -229,7 +229,7 @@ impl Session {
         for (name, control) in new {
             catalog.databases.insert(name.clone(), control.max(catalog.control(&name)));
         }
-        // `fill` reports the findings.
+        // `fill` reports the problems.
         definers::limit(sql, &catalog).await.map(drop)
     }
 

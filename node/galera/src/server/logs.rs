@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::faults::DataFault;
+use super::damage::DataFault;
 use super::lost_vote::LostVote;
 use super::votes::Votes;
 

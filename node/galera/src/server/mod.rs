@@ -2,8 +2,8 @@
 
 mod component;
 pub mod config;
+pub(crate) mod damage;
 mod details;
-pub(crate) mod faults;
 mod first_group;
 pub(crate) mod id;
 pub(crate) mod install;

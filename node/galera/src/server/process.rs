@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::faults::DataFault;
+use super::damage::DataFault;
 use super::logs::{CatchUp, Log, Tail};
 use super::output::{Output, pipe};
 use super::recovered;

@@ -11,7 +11,6 @@ mod chunks;
 mod digests;
 mod incoming;
 mod journal;
-mod reporter;
 mod store;
 #[cfg(test)]
 mod tests;

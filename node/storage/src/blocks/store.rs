@@ -16,8 +16,8 @@ use uuid::Uuid;
 use super::batch::SmallBlock;
 use super::block::FORMAT_MARK;
 use super::journal::unless_missing;
-use super::reporter::Reporter;
 use super::{Block, BlockError, CHUNK_BYTES, Digests};
+use crate::findings::Reporter;
 use crate::usage::Usage;
 
 const TEMPORARY: &str = "tmp";

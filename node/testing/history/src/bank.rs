@@ -44,7 +44,7 @@ pub struct Books {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the audit has {count} findings, such as {examples:#?}")]
-pub struct Findings {
+pub struct AuditFailure {
     count: usize,
     examples: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl Books {
         &self,
         accounts: u32,
         answers: impl IntoIterator<Item = (u64, Answer)>,
-    ) -> Result<(), Findings> {
+    ) -> Result<(), AuditFailure> {
         let mut expected: BTreeMap<_, _> = (0..accounts).map(|account| (account, OPENING_BALANCE)).collect();
         let mut stored: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for leg in &self.legs {
@@ -114,7 +114,7 @@ impl Books {
 
         let count = findings.len();
         findings.truncate(EXAMPLES);
-        if count == 0 { Ok(()) } else { Err(Findings { count, examples: findings }) }
+        if count == 0 { Ok(()) } else { Err(AuditFailure { count, examples: findings }) }
     }
 }
 

@@ -6,7 +6,7 @@ use quartet_findings::{Finding, FindingKind, Findings};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 
-use super::lasting::Lasting;
+use super::unchanged::Unchanged;
 use crate::sql::SqlError;
 
 const USED_UP: &str = "limits";
@@ -20,7 +20,7 @@ const PREPARED: i32 = 0;
 
 #[derive(Default)]
 pub(super) struct Limits {
-    used_up: Lasting<String>,
+    used_up: Unchanged<String>,
     blocker: Option<i32>,
 }
 

@@ -10,10 +10,10 @@
 
 mod blockers;
 mod checksums;
-mod lasting;
 mod limits;
 mod processes;
 mod replication;
+mod unchanged;
 
 use std::path::PathBuf;
 use std::time::Duration;

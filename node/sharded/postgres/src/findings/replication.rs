@@ -9,7 +9,7 @@ use quartet_findings::{Finding, FindingKind, Findings};
 use tokio_postgres::Row;
 
 use super::INTERVAL;
-use super::lasting::Lasting;
+use super::unchanged::Unchanged;
 use crate::sql::SqlError;
 
 const REPLAY: &str = "replay";
@@ -29,7 +29,7 @@ pub(super) struct Replay {
     received: VecDeque<(Duration, i64)>,
     /// The WAL before this position was received more than `applyDelay` ago.
     due: i64,
-    replayed: Lasting<i64>,
+    replayed: Unchanged<i64>,
 }
 
 impl Replay {
@@ -83,9 +83,9 @@ type Wait = (SystemTime, Option<i64>);
 
 #[derive(Default)]
 pub(super) struct Commits {
-    for_flush: Lasting<Wait>,
+    for_flush: Unchanged<Wait>,
     /// With `synchronous_commit = remote_apply`.
-    for_replay: Lasting<Wait>,
+    for_replay: Unchanged<Wait>,
 }
 
 impl Commits {

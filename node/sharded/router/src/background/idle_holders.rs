@@ -10,7 +10,7 @@ use quartet_findings::{Finding, FindingKind};
 
 use crate::control::interrupts::{CancelKey, Handle, Sessions};
 use crate::shards::Shards;
-use crate::shards::faults::Faults;
+use crate::shards::findings::Reporter;
 use crate::shards::pool::Pool;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ const BLOCKERS: &str = "SELECT DISTINCT unnest(pg_blocking_pids(pid)), datname F
     WHERE wait_event_type = 'Lock' AND wait_event <> 'advisory' AND backend_type = 'client backend' AND usename <> current_user";
 
 /// Runs as long as the router.
-pub(crate) async fn watch(shards: &Shards, sessions: &Sessions, pool: &Pool, faults: &Faults) {
+pub(crate) async fn watch(shards: &Shards, sessions: &Sessions, pool: &Pool, reporter: &Reporter) {
     let mut timeouts = pool.timeouts();
     let mut last_timeout: Option<Instant> = None;
     // It is reported until it goes on or ends, also if those who wait for it give up.
@@ -39,13 +39,13 @@ pub(crate) async fn watch(shards: &Shards, sessions: &Sessions, pool: &Pool, fau
         }
         let is_refusing = last_timeout.is_some_and(|at| at.elapsed() < TIMEOUT_COUNTS_FOR);
         let is_held = is_refusing && 2 * idle.len() >= pool.size();
-        faults.findings().set("pool", is_held.then(|| pool_held(pool.size())));
+        reporter.findings().set("pool", is_held.then(|| pool_held(pool.size())));
 
         blocker.take_if(|(known, _)| !idle.iter().any(|session| session.key == *known));
         if blocker.is_none() {
             blocker = find_blocker(shards, &idle).await;
         }
-        faults.findings().set("locks", blocker.as_ref().map(|(_, finding)| finding.clone()));
+        reporter.findings().set("locks", blocker.as_ref().map(|(_, finding)| finding.clone()));
     }
 }
 

@@ -89,7 +89,7 @@ impl Router {
 
     /// Reports the router's faults there. It has no effect once the router serves.
     pub fn report_to(&self, findings: &Findings) {
-        self.shared().faults.report_to(findings);
+        self.shared().reporter.report_to(findings);
     }
 
     /// Adds the current values of the router's metrics.
@@ -138,7 +138,7 @@ impl Router {
         tasks.spawn(pool::maintain(self.shared().pool.clone(), self.shards()));
         let shared = self.shared();
         tasks.spawn(async move {
-            idle_holders::watch(&shared.shards, &shared.sessions, &shared.pool, &shared.faults).await;
+            idle_holders::watch(&shared.shards, &shared.sessions, &shared.pool, &shared.reporter).await;
         });
         let shared = self.shared();
         tasks.spawn(async move { shared.slot_records.maintain(&shared.shards, &shared.restoring).await });
@@ -211,7 +211,7 @@ impl Router {
                     };
                     let slot = slots.clone().try_acquire_owned().ok();
                     if slot.is_none() {
-                        self.shared().faults.findings().note("clients", self.too_many_clients());
+                        self.shared().reporter.findings().note("clients", self.too_many_clients());
                     }
                     sessions.spawn(session::serve(self.shared(), stream, direct, slot, stop.clone()));
                 }

@@ -14,7 +14,7 @@ use crate::control::pause::Pause;
 use crate::control::samples::Samples;
 use crate::schema::catalogs::Catalogs;
 use crate::shards::Shards;
-use crate::shards::faults::Faults;
+use crate::shards::findings::Reporter;
 use crate::shards::metrics::Metrics;
 use crate::shards::pool::Pool;
 use crate::shards::router_messages::Message;
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub(crate) catalogs: Catalogs,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) faults: Arc<Faults>,
+    pub(crate) reporter: Arc<Reporter>,
     pub(crate) pause: Arc<Pause>,
     /// Set when other shards serve.
     pub(super) successor: SetOnce<Arc<Self>>,
@@ -64,7 +64,7 @@ impl Shared {
             catalogs: Catalogs::new(shards.clone(), id),
             sessions: Arc::default(),
             metrics: Arc::default(),
-            faults: Arc::default(),
+            reporter: Arc::default(),
             pause: Arc::default(),
             successor: SetOnce::new(),
             restoring: AtomicBool::default(),
@@ -88,7 +88,7 @@ impl Shared {
             pool: self.pool.clone(),
             sessions: self.sessions.clone(),
             metrics: self.metrics.clone(),
-            faults: self.faults.clone(),
+            reporter: self.reporter.clone(),
             pause: self.pause.clone(),
             samples: self.samples.clone(),
             slot_records: self.slot_records.clone(),

@@ -3,7 +3,7 @@
 //! [`Shards`] has the router's own connections, as the internal superuser. Clients' statements run only on those of `pool`.
 
 pub(crate) mod connection;
-pub(crate) mod faults;
+pub(crate) mod findings;
 pub(crate) mod metrics;
 pub(crate) mod pool;
 pub(crate) mod rights;

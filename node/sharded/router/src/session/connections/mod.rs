@@ -226,14 +226,14 @@ impl Connections {
                         self.slot = None;
                     }
                     if Instant::now() >= deadline {
-                        self.context.router.faults.primary_unreachable(shard);
+                        self.context.router.reporter.primary_unreachable(shard);
                         return Err(unreachable(shard, &error.describe()).into());
                     }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     self.context.handle.interrupts.check()?;
                 }
                 Err(error) => {
-                    self.context.router.faults.statement_failed(shard, &error);
+                    self.context.router.reporter.statement_failed(shard, &error);
                     return Err(error);
                 }
                 connected => return connected,

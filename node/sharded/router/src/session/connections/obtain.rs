@@ -62,7 +62,7 @@ impl Connections {
 
         check_parameters(&instance.parameters)?;
         instance.interrupts = self.context.handle.interrupts.clone();
-        instance.faults = Some(self.context.router.faults.clone());
+        instance.reporter = Some(self.context.router.reporter.clone());
         let settings = self.settings.values().clone();
         Ok(Box::new(Pooled { instance, login: self.login, settings, is_clean: false, _open: open }))
     }

@@ -49,7 +49,7 @@ impl Session {
         // After an error, the messages are skipped.
         let Some(tag) = tag.map_err(|error| self.with_cause(error, last))? else { return Ok(false) };
         self.client.pending.drain(..frames);
-        self.context.router.faults.statement_succeeded(reach, &self.context.router.shards);
+        self.context.router.reporter.statement_succeeded(reach, &self.context.router.shards);
 
         for call in &calls {
             self.record_sample(&call.prepared, &call.bind);

@@ -44,7 +44,7 @@ impl Session {
         let is_query =
             prepared.statement.as_ref().is_some_and(|statement| matches!(statement.action, Action::Query));
         if is_query && tag.is_ok() {
-            self.context.router.faults.statement_succeeded(reach, &self.context.router.shards);
+            self.context.router.reporter.statement_succeeded(reach, &self.context.router.shards);
         }
         tag.map_err(|error| self.with_cause(error, prepared.statement.as_ref()))
     }

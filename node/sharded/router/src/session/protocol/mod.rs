@@ -295,7 +295,7 @@ impl Session {
         }
         // The connections report the errors of their shards.
         if matches!(error, QueryError::Router(_)) {
-            self.context.router.faults.statement_failed(home, &error);
+            self.context.router.reporter.statement_failed(home, &error);
         }
         if interrupt == Some(Interrupt::Deadlock) && code == SqlState::T_R_DEADLOCK_DETECTED {
             self.context.router.metrics.deadlocks.inc();

@@ -66,7 +66,7 @@ pub(super) async fn start_session(
         Ok(None) => return Ok(None),
         Err(error) => {
             applicant.record_refusal(&error);
-            router.faults.login_failed(&error);
+            router.reporter.login_failed(&error);
             return client.refuse(error).await;
         }
     };
@@ -117,12 +117,12 @@ pub(super) async fn start_session(
     };
     match session.open().await {
         Ok(()) => {
-            session.context.router.faults.login_succeeded();
+            session.context.router.reporter.login_succeeded();
             Ok(Some(session))
         }
         Err(error) => {
             applicant.record_refusal(&error);
-            session.context.router.faults.login_failed(&error);
+            session.context.router.reporter.login_failed(&error);
             session.client.refuse(error).await
         }
     }

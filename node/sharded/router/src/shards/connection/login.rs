@@ -107,7 +107,7 @@ impl ServerConnection {
             settings: 0,
             catalog: None,
             interrupts: Interrupts::default(),
-            faults: None,
+            reporter: None,
             canceled: None,
             queued: BytesMut::new(),
             unsent: None,

@@ -36,7 +36,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::control::interrupts::Interrupts;
-use crate::shards::faults::Faults;
+use crate::shards::findings::Reporter;
 use crate::shards::topology::{Role, Target, Topology};
 
 /// How often a wait checks the topology, and repeats a request to cancel.
@@ -70,7 +70,7 @@ pub(crate) struct ServerConnection {
     catalog: Option<u64>,
     pub(crate) interrupts: Interrupts,
     /// Only for the connections of clients.
-    pub(crate) faults: Option<Arc<Faults>>,
+    pub(crate) reporter: Option<Arc<Reporter>>,
     canceled: Option<Instant>,
     /// Requests that are sent together with the next one.
     queued: BytesMut,
@@ -275,8 +275,8 @@ impl ServerConnection {
                 Backend::ParameterStatus => self.set_parameter(frame.body)?,
                 Backend::ErrorResponse if self.failure.is_none() => {
                     let error = self.failure.insert(QueryError::Postgres(frame.body));
-                    if let Some(faults) = &self.faults {
-                        faults.statement_failed(self.target.shard, error);
+                    if let Some(reporter) = &self.reporter {
+                        reporter.statement_failed(self.target.shard, error);
                     }
                 }
                 Backend::ReadyForQuery => {

@@ -31,9 +31,9 @@ const STORAGE_FILES: [&str; 11] = [
 
 /// The findings of this router. Its member of the topology starts later, and then brings its own.
 #[derive(Default)]
-pub(crate) struct Faults(OnceLock<Findings>);
+pub(crate) struct Reporter(OnceLock<Findings>);
 
-impl Faults {
+impl Reporter {
     pub(crate) fn report_to(&self, findings: &Findings) {
         self.0.get_or_init(|| findings.clone());
     }

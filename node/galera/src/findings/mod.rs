@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quartet_client::galera::Position;
-use quartet_findings::{Blockers, Finding, Findings};
+use quartet_findings::{Blockers, Findings, Lasting};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -25,8 +25,6 @@ use replication::Replication;
 use sample::Sample;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A limit or a setting is reported when it has been seen for this long, and until it has not been seen for as long.
-const LASTING: Duration = Duration::from_secs(15);
 
 // The names of the checks.
 const CONNECTIONS: &str = "connections";
@@ -39,7 +37,7 @@ const PROGRESS: &str = "progress";
 
 /// Shared by the manager, which provides the facts, and the task that judges. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Health {
+pub(crate) struct Checker {
     pub(crate) findings: Findings,
     /// None unless the server is in a Primary component. The member's state explains all other cases.
     pub(crate) facts: watch::Sender<Option<ServerFacts>>,
@@ -64,18 +62,18 @@ pub(crate) struct ServerFacts {
     pub(crate) guards_space: bool,
 }
 
-impl Health {
+impl Checker {
     /// Also returns the task that runs the checks, which never ends. `folder`: the manager's own one on the volume.
     pub(crate) fn start(sql: Sql, proxies: Proxies, folder: &Path) -> (Self, JoinHandle<()>) {
-        let health = Self::default();
-        health.findings.keep_damage_in(folder);
+        let checker = Self::default();
+        checker.findings.keep_damage_in(folder);
 
-        let probing = health.findings.clone().probe_volume(folder.to_owned());
-        let shared = health.clone();
+        let probing = checker.findings.clone().probe_volume(folder.to_owned());
+        let shared = checker.clone();
         let checking = tokio::spawn(async move {
             tokio::join!(probing, shared.watch_servers(&sql, &proxies));
         });
-        (health, checking)
+        (checker, checking)
     }
 
     async fn watch_servers(&self, sql: &Sql, proxies: &Proxies) {
@@ -142,50 +140,5 @@ impl Checks {
         self.replication.add(now, facts, sample);
         findings.set(LOCKS, self.replication.held_up(now));
         findings.set(PROGRESS, self.replication.stalled(now));
-    }
-}
-
-/// Ignores a short peak, and bridges the moments in which a used-up limit has a little room.
-#[derive(Default)]
-struct Lasting(Option<Seen>);
-
-struct Seen {
-    first: Instant,
-    last: Instant,
-    finding: Finding,
-}
-
-impl Lasting {
-    /// Takes what one sample shows, and returns what to report.
-    fn add(&mut self, now: Instant, finding: Option<Finding>) -> Option<Finding> {
-        let before = self.0.take();
-        self.0 = match finding {
-            Some(finding) => Some(Seen { first: before.map_or(now, |seen| seen.first), last: now, finding }),
-            None => before.filter(|seen| now - seen.last < LASTING),
-        };
-
-        self.0.as_ref().filter(|seen| seen.last - seen.first >= LASTING).map(|seen| seen.finding.clone())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Each character is a sample, and `x` one with the fault.
-    fn reported(samples: &str) -> String {
-        let mut lasting = Lasting::default();
-        let start = Instant::now();
-        let report = |(number, sample): (u32, char)| {
-            let finding = (sample == 'x').then(limits::login_refused);
-            if lasting.add(start + INTERVAL * number, finding).is_some() { 'x' } else { '.' }
-        };
-        (0..).zip(samples.chars()).map(report).collect()
-    }
-
-    #[test]
-    fn a_peak_is_not_reported_and_a_short_gap_does_not_end_a_finding() {
-        assert_eq!(reported("xxx...xxx..."), "............");
-        assert_eq!(reported("xxxx..x....."), "...xxxxxx...");
     }
 }

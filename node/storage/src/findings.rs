@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use quartet_findings::{Finding, FindingKind, Findings};
 
-use super::BlockError;
+use crate::blocks::BlockError;
 
 /// Reports nothing until it has the member's findings, because the blocks are opened before the member starts.
 #[derive(Clone, Default)]
@@ -17,7 +17,7 @@ impl Reporter {
     }
 
     /// A damaged block is left out, because another member's copy replaces it.
-    pub(super) fn read_failed(&self, error: &BlockError) {
+    pub(crate) fn read_failed(&self, error: &BlockError) {
         if let BlockError::Io { source, .. } = error
             && !error.is_damage()
         {
@@ -25,7 +25,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn write_failed(&self, error: &BlockError) {
+    pub(crate) fn write_failed(&self, error: &BlockError) {
         match (error, self.0.get()) {
             (BlockError::Io { source, .. }, _) => self.failed(source),
             // A write creates its file, so what is missing is a folder.
@@ -41,7 +41,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn failed(&self, error: &io::Error) {
+    pub(crate) fn failed(&self, error: &io::Error) {
         if let Some(findings) = self.0.get() {
             findings.volume_error(error);
         }

@@ -1,4 +1,4 @@
-//! Passes what the manager knows to the checks in `health`. The manager never reads their findings.
+//! Passes what the manager knows to the checks in `findings`. The manager never reads their findings.
 
 use std::io;
 use std::time::Instant;
@@ -8,19 +8,19 @@ use tokio::task::JoinHandle;
 
 use super::Manager;
 use super::space::ReadOnly;
-use crate::health::{Health, ServerFacts};
-use crate::server::faults::DataFault;
+use crate::findings::{Checker, ServerFacts};
+use crate::server::damage::DataFault;
 use crate::server::status::Status;
 
 impl Manager {
-    pub(crate) fn with_health(self, health: Health) -> Self {
-        Self { health, ..self }
+    pub(crate) fn with_checker(self, checker: Checker) -> Self {
+        Self { checker, ..self }
     }
 
     /// `status`: the server's current one.
-    pub(super) fn inform_health(&mut self, now: Instant, status: Option<&Status>) {
+    pub(super) fn inform_checker(&mut self, now: Instant, status: Option<&Status>) {
         let facts = status.and_then(|status| self.server_facts(now, status));
-        self.health.facts.send_if_modified(|known| std::mem::replace(known, facts) != facts);
+        self.checker.facts.send_if_modified(|known| std::mem::replace(known, facts) != facts);
         self.record_data_faults();
     }
 
@@ -64,7 +64,7 @@ impl Manager {
             return;
         }
 
-        let findings = self.health.findings.clone();
+        let findings = self.checker.findings.clone();
         self.recording_faults = Some(tokio::task::spawn_blocking(move || {
             for fault in faults {
                 match fault {
