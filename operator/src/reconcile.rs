@@ -10,7 +10,7 @@
 use std::fmt::{self, Debug, Display, Formatter};
 
 use jiff::Timestamp;
-use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::core::object::HasSpec;
 use quartet_crds::{
     common::{CommonSpec, DeletionPolicy},
@@ -153,6 +153,9 @@ pub trait Kind: Send + Sync + 'static {
     fn status(obj: &Self::Resource, seen: &Self::Observed, verdict: &Verdict<'_, Self>) -> Self::Status
     where
         Self: Sized;
+
+    /// Takes the conditions out of a status, so that the control loop can add its own.
+    fn take_conditions(status: &mut Self::Status) -> Vec<Condition>;
 
     /// Whether the command takes something out of service. A plan has at most one such step, including deletions of
     /// pods.

@@ -1,5 +1,6 @@
 //! Conditions that are the same for every kind.
 
+pub(crate) mod conditions;
 pub(crate) mod problem;
 pub(crate) mod stalled;
 pub(crate) mod warning;
@@ -12,6 +13,7 @@ use crate::{
     plan::ObjectKind,
     reconcile::{Fault, Kind, Outcome, Verdict},
 };
+pub(crate) use conditions::Conditions;
 use warning::with_warning;
 
 /// The part of the conditions that is the same for every kind. Each kind adds the state of its members.

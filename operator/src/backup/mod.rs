@@ -17,10 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use k8s_openapi::{
-    api::core::v1::Secret,
-    apimachinery::pkg::apis::meta::v1::{Condition, Time},
-};
+use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Time};
 use quartet_client::about::{ACCOUNTS_FILE, EXPECTED_RESTORE_FILE, RESTORED_FILE};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::options::FILE as OPTIONS_FILE;
@@ -28,7 +25,7 @@ use quartet_client::backup::standby::{FILE as STANDBY_FILE, PROMOTION_FILE, Prom
 use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
-    conditions::{self, Observation, Reason, Type},
+    conditions::{Observation, Reason, Type},
 };
 use serde_json::{Value, json};
 
@@ -44,6 +41,7 @@ use crate::{
     },
     plan::{Plan, WAITING},
     reconcile::Fault,
+    status::Conditions,
 };
 
 /// A new value starts a backup.
@@ -206,42 +204,45 @@ pub fn revision(members: &Members) -> Option<String> {
 }
 
 impl Decision {
-    /// Completes `next`, the status that the kind has made from `before`.
-    pub fn report(&self, before: &Value, next: &mut Value, generation: Option<i64>, now: Timestamp) {
-        let read = |status: &Value| -> Vec<Condition> {
-            serde_json::from_value(status["conditions"].clone()).unwrap_or_default()
-        };
-        let (mut all, mut observed) = (read(next), Vec::from_iter(self.backed_up.clone()));
-        let is_accepted = conditions::find(&all, Type::Accepted).is_none_or(|it| it.status == "True");
+    /// Starts nothing, and keeps the status. `message` says why.
+    pub(crate) fn stopped(view: &View<'_>, reason: Reason, message: &str) -> Self {
+        let backed_up =
+            view.spec.backup.as_ref().map(|_| Observation::new(Type::BackedUp, false, reason, message));
+        Self { status: view.status.clone(), backed_up, ..Self::default() }
+    }
+
+    /// Completes the status that the kind has made. `fields`: all of it but the conditions.
+    pub(crate) fn report(&self, fields: &mut Value, conditions: &mut Conditions) {
         if let Some((reason, message)) = &self.restoring {
-            if is_accepted {
-                observed.push(Observation::new(Type::Ready, false, *reason, message));
-            }
-            if is_accepted || *reason == Reason::StandbyBehind {
-                let busy = if *reason == Reason::Restoring { Type::Progressing } else { Type::Degraded };
-                observed.push(Observation::new(busy, true, *reason, message));
-            }
-            // A standby follows only after its backup is restored.
-            let says_following = conditions::find(&all, Type::Available)
-                .is_some_and(|available| available.reason == Reason::Following.as_str());
-            if says_following && matches!(reason, Reason::Restoring | Reason::RestoreFailed) {
-                observed.push(Observation::new(Type::Available, false, *reason, message));
-            }
+            report_restore(*reason, message, conditions);
         }
-        all.retain(|condition| self.backed_up.is_some() || condition.type_ != Type::BackedUp.as_str());
-        let ours = conditions::update(&read(before), &observed, generation, &Time(now));
-        for new in observed.iter().filter_map(|it| conditions::find(&ours, it.r#type)) {
-            match all.iter_mut().find(|old| old.type_ == new.type_) {
-                Some(old) => old.clone_from(new),
-                None => all.push(new.clone()),
-            }
+        match &self.backed_up {
+            Some(backed_up) => conditions.set(backed_up),
+            None => conditions.remove(Type::BackedUp),
         }
-        let (Value::Object(next), Value::Object(fields)) = (next, json!(self.status)) else { return };
-        let old: BackupStatus = serde_json::from_value(Value::Object(next.clone())).unwrap_or_default();
+
+        let (Value::Object(fields), Value::Object(own)) = (fields, json!(self.status)) else { return };
+        let old: BackupStatus = serde_json::from_value(Value::Object(fields.clone())).unwrap_or_default();
         let old = json!(old);
-        next.retain(|key, _| old.get(key).is_none());
-        next.extend(fields);
-        next.insert("conditions".to_owned(), json!(all));
+        fields.retain(|key, _| old.get(key).is_none());
+        fields.extend(own);
+    }
+}
+
+fn report_restore(reason: Reason, message: &str, conditions: &mut Conditions) {
+    let is_accepted = conditions.get(Type::Accepted).is_none_or(|accepted| accepted.status == "True");
+    if is_accepted {
+        conditions.set(&Observation::new(Type::Ready, false, reason, message));
+    }
+    if is_accepted || reason == Reason::StandbyBehind {
+        let busy = if reason == Reason::Restoring { Type::Progressing } else { Type::Degraded };
+        conditions.set(&Observation::new(busy, true, reason, message));
+    }
+
+    // A standby follows only after its backup is restored.
+    let says_following = conditions.has_reason(Type::Available, Reason::Following);
+    if says_following && matches!(reason, Reason::Restoring | Reason::RestoreFailed) {
+        conditions.set(&Observation::new(Type::Available, false, reason, message));
     }
 }
 

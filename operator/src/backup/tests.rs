@@ -27,6 +27,7 @@ use crate::{
     members::Members,
     plan::{Child, Plan},
     security::planned,
+    status::{Conditions, stalled},
 };
 
 struct World {
@@ -296,11 +297,12 @@ fn no_cluster_is_created_before_a_backup_is_chosen() {
         let cause = report.error.clone().unwrap_or_default();
         world.report.restore = Some(report);
         let (plan, decision) = world.reconcile(Plan::settled().calling(vec![()]));
-        let mut status = json!({"conditions": []});
-        decision.report(&json!({}), &mut status, Some(1), world.now);
+        let mut status = json!({});
+        Conditions::edit(&json!({}), &mut status, world.now, |fields, conditions| {
+            decision.report(fields, conditions);
+            stalled::report(conditions);
+        });
         assert!(plan.calls.is_empty() && status["conditions"][0]["reason"] == reason.as_str(), "{status}");
-
-        crate::status::stalled::report(&mut status, world.now);
         assert_eq!(status.to_string().contains("Stalled"), reason == Reason::RestoreFailed, "{status}");
         assert!(status.to_string().contains(&cause), "{status}");
     }

@@ -15,6 +15,7 @@ mod table_names;
 pub mod user_secrets;
 pub mod validate;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use quartet_client::galera::MemberState;
 use quartet_console::fleet;
 use quartet_crds::galera_cluster::{GaleraCluster, GaleraClusterStatus};
@@ -169,6 +170,10 @@ impl Kind for GaleraClusters {
     fn status(obj: &GaleraCluster, seen: &LiveCluster, verdict: &Verdict<'_, Self>) -> GaleraClusterStatus {
         let valid = verdict.valid.map(|valid| in_effect(obj, valid, seen));
         status::status(obj, seen, &Verdict { valid: valid.as_ref(), ..*verdict })
+    }
+
+    fn take_conditions(status: &mut GaleraClusterStatus) -> Vec<Condition> {
+        std::mem::take(&mut status.conditions)
     }
 }
 

@@ -5,14 +5,17 @@ use std::{
     fmt,
 };
 
-use quartet_crds::conditions::{MESSAGE_LENGTH, Reason, Type};
+use quartet_crds::conditions::{MESSAGE_LENGTH, Reason, Status, Type};
 use serde_json::Value;
 
-use super::{PodHealth, Standing, condition, items_mut};
+use super::{PodHealth, Standing};
 use crate::{
     members::pods,
     plan::list,
-    status::warning::{KEEP_DATA, quotes_member_advice},
+    status::{
+        Conditions,
+        warning::{KEEP_DATA, quotes_member_advice},
+    },
 };
 
 const CAUSES_SHOWN: usize = 3;
@@ -62,28 +65,27 @@ impl fmt::Display for Cause {
 }
 
 /// Appends the causes to the message of Ready, as far as there is room.
-pub(super) fn add_to_ready(pods: &[PodHealth<'_>], status: &mut Value) {
+pub(super) fn add_to_ready(pods: &[PodHealth<'_>], status: &Value, conditions: &mut Conditions) {
     // No cluster is created until a restore has found its backup. Members that wait for it are not the cause.
     let lacks_backup = status["restore"].is_object() && status["restore"]["backup"].is_null();
     let pods = pods.iter().filter(|pod| !(lacks_backup && pod.only_waits()));
 
-    let mut conditions = items_mut(status, "conditions").iter_mut();
-    if let Some(ready) = conditions.find(|it| it["type"] == Type::Ready.as_str() && it["status"] != "True") {
-        ready["message"] = appended(ready["message"].as_str().unwrap_or_default(), pods).into();
+    if !conditions.is(Type::Ready, Status::True)
+        && let Some(message) = conditions.message_mut(Type::Ready)
+    {
+        *message = appended(message, pods);
     }
 }
 
 /// Failed backups do not make a resource Degraded, but that condition must not deny them.
-pub(super) fn point_to_backups(status: &mut Value) {
-    let backed_up = condition(status, Type::BackedUp);
-    if backed_up["status"] != "False" || backed_up["reason"] == Reason::BackupPending.as_str() {
-        return;
-    }
-    let mut conditions = items_mut(status, "conditions").iter_mut();
-    if let Some(degraded) = conditions
-        .find(|it| it["type"] == Type::Degraded.as_str() && it["reason"] == Reason::Healthy.as_str())
+pub(super) fn point_to_backups(conditions: &mut Conditions) {
+    let backups_fail = conditions.is(Type::BackedUp, Status::False)
+        && !conditions.has_reason(Type::BackedUp, Reason::BackupPending);
+    if backups_fail
+        && conditions.has_reason(Type::Degraded, Reason::Healthy)
+        && let Some(message) = conditions.message_mut(Type::Degraded)
     {
-        degraded["message"] = "Only the backups need attention: see the condition BackedUp.".into();
+        "Only the backups need attention: see the condition BackedUp.".clone_into(message);
     }
 }
 

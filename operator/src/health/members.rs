@@ -23,14 +23,14 @@ const TIMEOUT_SILENT: Duration = Duration::from_millis(500);
 
 /// What to do about the members' findings.
 #[derive(Clone, Copy)]
-pub(crate) enum Findings<'a> {
+pub(crate) enum FindingsMode<'a> {
     /// The resource is paused or hibernated.
     Ignore,
     /// `repaired`: the value of [`DAMAGE_REPAIRED`].
     Read { repaired: Option<&'a str> },
 }
 
-pub(crate) async fn ask_members(ctx: &Context, pods: &mut [PodHealth<'_>], findings: Findings<'_>) {
+pub(crate) async fn ask_members(ctx: &Context, pods: &mut [PodHealth<'_>], findings: FindingsMode<'_>) {
     let mut questions = Vec::new();
     for pod in pods {
         questions.push(Box::pin(ask_member(ctx, pod, findings)));
@@ -38,7 +38,7 @@ pub(crate) async fn ask_members(ctx: &Context, pods: &mut [PodHealth<'_>], findi
     slots::wait_for_members(future::join_all(questions)).await;
 }
 
-async fn ask_member(ctx: &Context, pod: &mut PodHealth<'_>, findings: Findings<'_>) {
+async fn ask_member(ctx: &Context, pod: &mut PodHealth<'_>, findings: FindingsMode<'_>) {
     let Some((members, ordinal)) = pod.member else { return };
     let Ok(member) = member_client(ctx, members, ordinal) else { return };
 
@@ -48,7 +48,7 @@ async fn ask_member(ctx: &Context, pod: &mut PodHealth<'_>, findings: Findings<'
         pod.journal = journal;
     }
 
-    if let Findings::Read { repaired } = findings {
+    if let FindingsMode::Read { repaired } = findings {
         let limit = if pod.answer.is_some() { TIMEOUT } else { TIMEOUT_SILENT };
         let may_answer = pod.answer.is_some() || (pod.has_started() && !pod.is_on_lost_host());
         let report = if may_answer { read_findings(&member, limit, repaired).await } else { None };

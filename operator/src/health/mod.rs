@@ -15,15 +15,13 @@ mod work;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quartet_crds::{
-    common::{ActivityStatus, Outage, OutageScope},
-    conditions::Type,
-};
+use quartet_crds::common::{ActivityStatus, Outage, OutageScope};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::status::Conditions;
 pub(crate) use findings::{LastFindings, Redundancy, Vote};
-pub(crate) use members::{DAMAGE_REPAIRED, Findings, ask_members};
+pub(crate) use members::{DAMAGE_REPAIRED, FindingsMode, ask_members};
 pub use pod::PodHealth;
 pub(crate) use pod::{Answer, Standing};
 
@@ -35,30 +33,33 @@ pub(crate) struct News {
     pub(crate) note: String,
 }
 
-/// Completes `next`, the status that follows `before`. Returns the events to publish once it is written.
+/// Completes the status that follows `before`: its `conditions`, and its other fields in `next`. Returns
+/// the events to publish once it is written.
 pub(crate) fn report(
     pods: &[PodHealth<'_>],
     is_hibernated: bool,
     before: &Value,
     next: &mut Value,
-    now: Timestamp,
+    conditions: &mut Conditions,
 ) -> Vec<News> {
+    causes::add_to_ready(pods, next, conditions);
+    causes::point_to_backups(conditions);
+    findings::report(pods, conditions);
+
     let recorded = ActivityStatus::deserialize(before).unwrap_or_default();
     let mut review = Review {
         pods,
         before,
+        conditions,
         recorded: &recorded.outages,
-        now: whole_seconds(now),
+        now: whole_seconds(conditions.now()),
         outages: Vec::new(),
         news: Vec::new(),
     };
 
-    causes::add_to_ready(pods, next);
-    causes::point_to_backups(next);
-    findings::report(pods, before, next, review.now);
     if !is_hibernated {
         review.follow_members();
-        review.follow_service(next);
+        review.follow_service();
     }
     review.follow_failures(next);
     review.follow_primaries(next);
@@ -68,10 +69,25 @@ pub(crate) fn report(
     review.news
 }
 
+/// [`report`] for a whole status.
+#[cfg(test)]
+pub(crate) fn complete(
+    pods: &[PodHealth<'_>],
+    is_hibernated: bool,
+    before: &Value,
+    next: &mut Value,
+    now: Timestamp,
+) -> Vec<News> {
+    Conditions::edit(before, next, now, |next, conditions| {
+        report(pods, is_hibernated, before, next, conditions)
+    })
+}
+
 /// Compares the pods with the last status.
 struct Review<'a> {
     pods: &'a [PodHealth<'a>],
     before: &'a Value,
+    conditions: &'a Conditions,
     /// The outages of the last status.
     recorded: &'a [Outage],
     now: Timestamp,
@@ -112,13 +128,6 @@ fn items<'a>(object: &'a Value, list: &str) -> &'a [Value] {
 
 fn items_mut<'a>(object: &'a mut Value, list: &str) -> &'a mut [Value] {
     object.get_mut(list).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
-}
-
-fn condition(status: &Value, r#type: Type) -> &Value {
-    items(status, "conditions")
-        .iter()
-        .find(|condition| condition["type"] == r#type.as_str())
-        .unwrap_or(&Value::Null)
 }
 
 /// An empty list is left out, as the kinds' types do it.

@@ -7,18 +7,17 @@ use quartet_crds::{
     common::{Outage, OutageScope},
     conditions::Type,
 };
-use serde_json::Value;
 
-use super::{Review, causes, condition};
+use super::{Review, causes};
 
 /// Shorter outages get no event: an election takes a moment, and an answer can be lost.
 const TOLERATED_SECONDS: i64 = 10;
 
 impl Review<'_> {
-    pub(super) fn follow_service(&mut self, next: &Value) {
+    pub(super) fn follow_service(&mut self) {
         let recorded = self.recorded(OutageScope::Service, None);
-        let available = condition(next, Type::Available);
-        if available["status"] == "True" {
+        let Some(available) = self.conditions.get(Type::Available) else { return };
+        if available.status == "True" {
             return self.end(recorded, "The service");
         }
         if !self.has_served() {
@@ -27,9 +26,9 @@ impl Review<'_> {
 
         let mut outage = recorded.cloned().unwrap_or_else(|| self.begin(OutageScope::Service, None));
         if outage.cause.is_none() && self.has_lasted(&outage) {
-            let cause = causes::appended(available["message"].as_str().unwrap_or_default(), self.pods);
+            let cause = causes::appended(&available.message, self.pods);
             self.warn("Unavailable", format!("Not available since {}. {cause}", outage.since.0));
-            outage.cause = available["reason"].as_str().map(str::to_owned);
+            outage.cause = Some(available.reason.clone());
         }
         self.outages.push(outage);
     }
@@ -64,7 +63,7 @@ impl Review<'_> {
 
     /// False during a creation, a restore, and the start after a hibernation.
     fn has_served(&self) -> bool {
-        condition(self.before, Type::Available)["status"] == "True"
+        self.conditions.last(Type::Available).is_some_and(|available| available.status == "True")
             || self.recorded(OutageScope::Service, None).is_some()
     }
 

@@ -11,7 +11,7 @@ use quartet_crds::{
 };
 use serde_json::{Value, json};
 
-use super::{PodHealth, Review, Standing, condition, items, items_mut};
+use super::{PodHealth, Review, Standing, items, items_mut};
 use crate::names;
 
 /// An older crash has happened while no operator looked, so anything may have followed it.
@@ -87,7 +87,8 @@ impl Review<'_> {
         if is_drained || (former.is_deleted() && !former.is_on_lost_host()) || former.is_new() {
             return None;
         }
-        let is_requested = condition(self.before, Type::Ready)["reason"] == Reason::SwitchingOver.as_str();
+        let last_ready = self.conditions.last(Type::Ready);
+        let is_requested = last_ready.is_some_and(|ready| ready.reason == Reason::SwitchingOver.as_str());
         self.fatal_crash(former, self.now)
             .or_else(|| Some(former.fault()?.fact))
             .or_else(|| (!is_requested && !former.is_working()).then(|| "it stopped serving".to_owned()))

@@ -1,11 +1,16 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use quartet_client::galera::MemberState;
-use quartet_crds::conditions::MESSAGE_LENGTH;
+use quartet_crds::conditions::{MESSAGE_LENGTH, Observation, Reason, Type};
 use serde_json::json;
 
 use super::{Answer, PodHealth, Standing, causes};
-use crate::{galera_cluster, reconcile::Kind, status::warning::KEEP_DATA, storage_cluster};
+use crate::{
+    galera_cluster,
+    reconcile::Kind,
+    status::{Conditions, warning::KEEP_DATA},
+    storage_cluster,
+};
 
 #[test]
 fn causes_never_displace_the_advice_or_its_warning() {
@@ -45,10 +50,12 @@ fn a_restore_without_a_backup_does_not_blame_the_members_that_wait_for_it() {
 
     for (restore, is_blamed) in [(json!({}), false), (json!({"backup": "first"}), true), (json!(null), true)]
     {
-        let mut status = json!({"restore": restore, "conditions": [{"type": "Ready", "status": "False"}]});
-        causes::add_to_ready(&pods, &mut status);
-        assert_eq!(status.to_string().contains("no quorum"), is_blamed, "{status}");
-        assert!(status.to_string().contains("not-started"), "{status}");
+        let mut conditions = Conditions::new(&json!({}), Vec::new(), None, Timestamp::UNIX_EPOCH);
+        conditions.set(&Observation::new(Type::Ready, false, Reason::Restoring, ""));
+        causes::add_to_ready(&pods, &json!({"restore": restore}), &mut conditions);
+        let message = &conditions.get(Type::Ready).unwrap().message;
+        assert_eq!(message.contains("no quorum"), is_blamed, "{message}");
+        assert!(message.contains("not-started"), "{message}");
     }
 }
 
@@ -101,7 +108,7 @@ fn a_database_that_was_created_again_is_announced_while_that_is_news() {
         Some(quartet_client::journal::Recreation { at, databases: vec!["beauty".into()] });
     let status = json!(cluster.resource.status);
     let news = |minutes| {
-        super::report(
+        super::complete(
             &pods,
             false,
             &status,
@@ -118,6 +125,7 @@ fn a_database_that_was_created_again_is_announced_while_that_is_news() {
 
 #[test]
 fn degraded_does_not_deny_that_backups_fail() {
+    let condition = |name, status, reason| json!({"type": name, "status": status, "reason": reason, "message": "", "lastTransitionTime": Timestamp::UNIX_EPOCH});
     for (degraded, backed_up, reason, points) in [
         ("Healthy", "False", "BackupFailed", true),
         ("Healthy", "False", "BackupPending", false),
@@ -125,8 +133,8 @@ fn degraded_does_not_deny_that_backups_fail() {
         ("MembersUnready", "False", "BackupFailed", false),
     ] {
         let mut status = json!({"conditions": [
-            {"type": "Degraded", "reason": degraded}, {"type": "BackedUp", "status": backed_up, "reason": reason}]});
-        super::report(&[], false, &json!({}), &mut status, Timestamp::UNIX_EPOCH);
+            condition("Degraded", "False", degraded), condition("BackedUp", backed_up, reason)]});
+        super::complete(&[], false, &json!({}), &mut status, Timestamp::UNIX_EPOCH);
         assert_eq!(status["conditions"][0].to_string().contains("BackedUp"), points, "{status}");
     }
 }

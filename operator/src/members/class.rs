@@ -1,17 +1,12 @@
 //! The StorageClass of the members' volumes. A changed class applies to new claims, and the user replaces the others:
 //! the operator never does, because a volume may have the only copy.
 
-use jiff::Timestamp;
-use k8s_openapi::{
-    api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim},
-    apimachinery::pkg::apis::meta::v1::{Condition, Time},
-};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 use kube::ResourceExt;
-use quartet_crds::conditions::{self, Observation, Reason, Type};
-use serde_json::{Value, json};
+use quartet_crds::conditions::{Observation, Reason, Type};
 
 use super::Members;
-use crate::plan::list;
+use crate::{plan::list, status::Conditions};
 
 /// Annotation of a StatefulSet: the class that its volumes should have. Absent if the spec names none.
 pub(crate) const CLASS: &str = "quartet.dev/volume-class";
@@ -42,20 +37,14 @@ pub(crate) fn changes(members: &Members, wanted: Option<&str>) -> bool {
     template.is_some_and(|template| of(template) != wanted)
 }
 
-/// Adds the condition `OldStorageClass` to a complete status, or removes it.
-pub(crate) fn report(all: &[&Members], status: &mut Value, now: Timestamp) {
-    let Ok(mut after) = serde_json::from_value::<Vec<Condition>>(status["conditions"].clone()) else {
-        return;
-    };
+/// Adds the condition `OldStorageClass`, or removes it.
+pub(crate) fn report(all: &[&Members], conditions: &mut Conditions) {
     let pods: Vec<String> = all.iter().flat_map(|members| on_other_class(members)).collect();
-
     if !pods.is_empty() {
-        let generation = status["observedGeneration"].as_i64();
-        after = conditions::update(&after, &[observation(pods)], generation, &Time(now));
+        conditions.set(&observation(pods));
     } else if all.iter().all(|members| members.stateful_set.is_some()) {
-        after.retain(|condition| condition.type_ != Type::OldStorageClass.as_str());
+        conditions.remove(Type::OldStorageClass);
     }
-    status["conditions"] = json!(after);
 }
 
 /// The names of these pods. None while the StatefulSet is being replaced.

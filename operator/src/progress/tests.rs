@@ -138,7 +138,7 @@ fn check_starts<M: Model>(mut cluster: Cluster<M>) {
     let is_starting_for = |metrics: &Metrics, cluster: &Cluster<M>| {
         let mut status = json!(cluster.status());
         let is_hibernated = common::<M::Kind>(&cluster.resource).hibernated;
-        health::report(
+        health::complete(
             &[],
             is_hibernated,
             &json!(cluster.resource)["status"],

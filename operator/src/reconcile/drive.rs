@@ -8,12 +8,9 @@ use std::{fmt::Write, time::Duration};
 
 use futures::future;
 use jiff::Timestamp;
-use k8s_openapi::{
-    api::core::v1::ObjectReference,
-    apimachinery::pkg::apis::meta::v1::{Condition, Time},
-};
+use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::{Resource, api::DynamicObject, core::ApiResource, runtime::events::EventType};
-use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
+use quartet_crds::conditions::{Observation, Reason, Status, Type};
 use serde_json::{Value, json};
 
 pub use self::prepare::prepare;
@@ -22,7 +19,7 @@ use crate::{
     backup::{self, Decision},
     children::Parent,
     failure::{Class, Failure},
-    health::{self, Findings, News},
+    health::{self, FindingsMode, News},
     kube::{
         Context,
         accepted::{self, Accepted},
@@ -33,7 +30,7 @@ use crate::{
     names,
     plan::{Grounds, ObjectKind, Plan},
     progress, security,
-    status::{name_taken, problem, stalled, warning::with_warning},
+    status::{Conditions, conditions, name_taken, problem, stalled, warning::with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
@@ -87,7 +84,8 @@ pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> R
         }
     };
     let outcome = Box::pin(execute(ctx, &mut situation)).await;
-    Box::pin(report(ctx, &mut situation, outcome)).await
+    let cannot_grow = Box::pin(volumes::expand(ctx, &situation)).await;
+    Box::pin(report(ctx, &mut situation, outcome, cannot_grow)).await
 }
 
 /// The operator is not allowed to read what it needs, so the reported state may be stale.
@@ -101,16 +99,19 @@ async fn report_unreadable<K: Kind>(
     let Some(live) = store::raw(ctx, &resource, namespace, name).await? else { return Ok(()) };
     let about = live.object_ref(&resource);
     ctx.events.warn(&about, "Observe", failure.class.as_str(), &failure.chain()).await;
-    let reported = live.data.pointer("/status/conditions").cloned();
-    let before: Vec<Condition> =
-        reported.and_then(|reported| serde_json::from_value(reported).ok()).unwrap_or_default();
-    let failed = |r#type, status| Observation::new(r#type, status, Reason::StepFailed, failure.chain());
-    let now = [failed(Type::Degraded, Status::True), failed(Type::Ready, Status::Unknown)];
-    let after = conditions::update(&before, &now, live.metadata.generation, &Time(Timestamp::now()));
-    ctx.metrics.set_conditions(K::LABEL, namespace, name, &json!(after));
-    if after != before {
-        let mut patch = json!({"conditions": after});
-        problem::report(&mut patch);
+
+    let before = &live.data["status"];
+    let mut conditions =
+        Conditions::new(before, conditions::read(before), live.metadata.generation, Timestamp::now());
+    for (r#type, status) in [(Type::Degraded, Status::True), (Type::Ready, Status::Unknown)] {
+        conditions.set(&Observation::new(r#type, status, Reason::StepFailed, failure.chain()));
+    }
+    let mut patch = json!({});
+    conditions.write(&mut patch);
+    problem::report(&conditions, &mut patch);
+
+    ctx.metrics.set_conditions(K::LABEL, namespace, name, &patch["conditions"]);
+    if patch["conditions"] != before["conditions"] {
         status::patch(ctx, &resource, &live, patch).await?;
     }
     Ok(())
@@ -235,11 +236,12 @@ async fn take_steps<K: Kind>(
     result
 }
 
-/// Writes the status if it has changed, also after a failure.
+/// Writes the status if it has changed, also after a failure. `cannot_grow`: the result of [`volumes::expand`].
 async fn report<K: Kind>(
     ctx: &Context,
     situation: &mut Situation<K>,
     outcome: Outcome,
+    cannot_grow: Option<Observation>,
 ) -> Result<Done, Failure> {
     publish_events(ctx, situation, &outcome).await;
     if outcome.rollout_started {
@@ -252,26 +254,28 @@ async fn report<K: Kind>(
         outcome: &outcome,
         inputs: &situation.inputs,
     };
-    let next = K::status(&situation.obj, &situation.seen, &verdict);
-    let mut next = serde_json::to_value(next).map_err(|error| {
-        Failure::caused(Class::Invalid, format!("serialize the status of a {}", K::LABEL), error)
-    })?;
+    let (mut next, of_kind) = split::<K>(K::status(&situation.obj, &situation.seen, &verdict))?;
     let mut before = status_of::<K>(&situation.obj);
     problem::copy(&situation.live.data["status"], &mut before);
+    let mut conditions =
+        Conditions::new(&before, of_kind, situation.obj.meta().generation, situation.inputs.now);
+
     if let Some(decision) = &situation.backups {
-        decision.report(&before, &mut next, situation.live.metadata.generation, situation.inputs.now);
+        decision.report(&mut next, &mut conditions);
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
-    let news = Box::pin(add_health(ctx, situation, &before, &mut next)).await;
+    let news = Box::pin(add_health(ctx, situation, &before, &mut next, &mut conditions)).await;
     if let Some(secured) = K::secured(&situation.obj, &situation.seen) {
-        security::report_unauthenticated(&secured, &before, &mut next, situation.inputs.now);
+        security::report_unauthenticated(&secured, &mut conditions);
     }
-    let stalls_after = stalled::report(&mut next, situation.inputs.now);
-    problem::report(&mut next);
-    class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut next, situation.inputs.now);
-    Box::pin(volumes::expand(ctx, situation, &mut next)).await;
+    let stalls_after = stalled::report(&mut conditions);
+    class::report(&members_of::<K>(&situation.obj, &situation.seen), &mut conditions);
+    volumes::report(situation, cannot_grow.as_ref(), &mut conditions);
     let quorums = K::quorums(&situation.obj, &situation.seen);
-    Box::pin(spread::report(ctx, &quorums, &mut next, situation.inputs.now)).await;
+    Box::pin(spread::report(ctx, &quorums, &mut conditions)).await;
+
+    conditions.write(&mut next);
+    problem::report(&conditions, &mut next);
     progress::publish::<K>(&ctx.metrics, &situation.obj, &situation.seen, &next, situation.inputs.now);
 
     let written = match status::merge_patch(&before, &next) {
@@ -297,21 +301,31 @@ async fn report<K: Kind>(
     })
 }
 
+/// The other fields of a kind's status, and its conditions.
+fn split<K: Kind>(mut status: K::Status) -> Result<(Value, Vec<Condition>), Failure> {
+    let conditions = K::take_conditions(&mut status);
+    let fields = serde_json::to_value(status).map_err(|error| {
+        Failure::caused(Class::Invalid, format!("serialize the status of a {}", K::LABEL), error)
+    })?;
+    Ok((fields, conditions))
+}
+
 async fn add_health<K: Kind>(
     ctx: &Context,
     situation: &Situation<K>,
     before: &Value,
     next: &mut Value,
+    conditions: &mut Conditions,
 ) -> Vec<News> {
     let spec = common::<K>(&situation.obj);
     let annotations = situation.live.metadata.annotations.as_ref();
     let repaired = annotations.and_then(|all| all.get(health::DAMAGE_REPAIRED)).map(String::as_str);
     let findings =
-        if spec.paused || spec.hibernated { Findings::Ignore } else { Findings::Read { repaired } };
+        if spec.paused || spec.hibernated { FindingsMode::Ignore } else { FindingsMode::Read { repaired } };
 
     let mut pods = K::health(&situation.obj, &situation.seen);
     health::ask_members(ctx, &mut pods, findings).await;
-    health::report(&pods, spec.hibernated, before, next, situation.inputs.now)
+    health::report(&pods, spec.hibernated, before, next, conditions)
 }
 
 /// Only after the status is written. Otherwise the next reconciliation would find the same change.

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
-use quartet_crds::conditions::{self, Observation, Reason, Type};
-use serde_json::{Value, json};
+use quartet_crds::conditions::{Observation, Reason, Type};
 
 use crate::{
     failure::{Class, Failure},
     kube::{Context, platform},
     members::Members,
     plan::list,
+    status::Conditions,
 };
 
 /// The members of one StatefulSet that serve only while enough of them run.
@@ -57,22 +55,16 @@ impl<'a> Quorum<'a> {
     }
 }
 
-/// Adds the condition to a complete status, or removes it. While places are unknown, it stays as it is.
-pub(super) async fn report(ctx: &Context, quorums: &[Quorum<'_>], status: &mut Value, now: Timestamp) {
-    let Ok(mut all) = serde_json::from_value::<Vec<Condition>>(status["conditions"].clone()) else { return };
+/// Adds the condition, or removes it. While places are unknown, it stays as it is.
+pub(super) async fn report(ctx: &Context, quorums: &[Quorum<'_>], conditions: &mut Conditions) {
     let is_placed = |quorum: &Quorum<'_>| quorum.placed().count() == usize::from(quorum.voters);
 
     match observe(ctx, quorums).await {
-        Ok(Some(risk)) => {
-            all = conditions::update(&all, &[risk], status["observedGeneration"].as_i64(), &Time(now));
-        }
-        Ok(None) if quorums.iter().all(is_placed) => {
-            all.retain(|condition| condition.type_ != Type::QuorumAtRisk.as_str());
-        }
+        Ok(Some(risk)) => conditions.set(&risk),
+        Ok(None) if quorums.iter().all(is_placed) => conditions.remove(Type::QuorumAtRisk),
         Ok(None) => {}
         Err(failure) => tracing::debug!(error = failure.chain(), "the zones are unknown"),
     }
-    status["conditions"] = json!(all);
 }
 
 async fn observe(ctx: &Context, quorums: &[Quorum<'_>]) -> Result<Option<Observation>, Failure> {

@@ -3,17 +3,13 @@
 //! Closing a resource locks out the clients that have no token yet. So an open one stays open until its spec has
 //! `auth`, and is `Degraded` until then. A new resource is closed unless its spec has `auth.open: true`.
 
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use quartet_crds::{
     common::DEFAULT_TOKEN,
-    conditions::{self, Observation, Reason, Type},
+    conditions::{Observation, Reason, Type},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::Secured;
-use crate::names;
+use crate::{names, status::Conditions};
 
 impl Secured<'_> {
     /// What the members' Secret says. Users delete it to rotate the admin token, so the status has a copy.
@@ -32,31 +28,11 @@ impl Secured<'_> {
     }
 }
 
-/// Gives `Degraded` the reason `Unauthenticated` if it has no other. `next` has its findings already.
-pub(crate) fn report_unauthenticated(
-    secured: &Secured<'_>,
-    before: &Value,
-    next: &mut Value,
-    now: Timestamp,
-) {
-    if !secured.is_open() {
-        return;
-    }
-
+/// Gives `Degraded` the reason `Unauthenticated` if it has no other. The conditions have their findings already.
+pub(crate) fn report_unauthenticated(secured: &Secured<'_>, conditions: &mut Conditions) {
     let is_chosen = secured.auth.as_ref().and_then(|auth| auth.spec).is_some_and(|spec| spec.open);
-    if is_chosen {
-        return;
-    }
-
-    // The kind has taken the time of the transition for another status.
-    let last = Vec::<Condition>::deserialize(&before["conditions"]).unwrap_or_default();
-    let generation = next["observedGeneration"].as_i64();
-    let updated = conditions::update(&last, &[unauthenticated(secured)], generation, &Time(now));
-
-    for condition in next["conditions"].as_array_mut().into_iter().flatten() {
-        if condition["type"] == Type::Degraded.as_str() && condition["reason"] == Reason::Healthy.as_str() {
-            *condition = json!(conditions::find(&updated, Type::Degraded));
-        }
+    if secured.is_open() && !is_chosen && conditions.has_reason(Type::Degraded, Reason::Healthy) {
+        conditions.set(&unauthenticated(secured));
     }
 }
 

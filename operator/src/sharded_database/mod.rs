@@ -23,6 +23,7 @@ mod users;
 pub mod validate;
 mod volumes;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use quartet_client::database::InstanceState;
 use quartet_client::moves::{shard_id, shard_name};
 use quartet_console::fleet;
@@ -197,6 +198,10 @@ impl Kind for ShardedDatabases {
 
     fn status(obj: &ShardedDatabase, seen: &Observed, verdict: &Verdict<'_, Self>) -> ShardedDatabaseStatus {
         status::status(obj, seen, verdict)
+    }
+
+    fn take_conditions(status: &mut ShardedDatabaseStatus) -> Vec<Condition> {
+        std::mem::take(&mut status.conditions)
     }
 
     fn is_disruptive(call: &Call) -> bool {

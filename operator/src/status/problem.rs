@@ -3,12 +3,12 @@
 use quartet_crds::{PROBLEM, conditions::Type};
 use serde_json::Value;
 
-/// Sets the field in a status with its final conditions, or removes it. The kinds' types do not have the field.
-pub(crate) fn report(status: &mut Value) {
-    let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    let degraded = conditions.find(|it| it["type"] == Type::Degraded.as_str() && it["status"] == "True");
-    let reason = degraded.map(|condition| condition["reason"].clone());
-    set(status, reason);
+use super::Conditions;
+
+/// Sets the field in a status, or removes it. The kinds' types do not have the field.
+pub(crate) fn report(conditions: &Conditions, status: &mut Value) {
+    let degraded = conditions.get(Type::Degraded).filter(|degraded| degraded.status == "True");
+    set(status, degraded.map(|degraded| degraded.reason.as_str().into()));
 }
 
 /// Adds the field of the live status to one that has passed through a kind's type.

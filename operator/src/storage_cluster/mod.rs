@@ -12,6 +12,7 @@ mod status;
 mod validate;
 mod warnings;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use quartet_client::storage::admin::VOTERS_MAX;
 use quartet_console::fleet;
 use quartet_crds::storage_cluster::{StorageCluster, StorageClusterStatus};
@@ -155,6 +156,10 @@ impl Kind for StorageClusters {
 
     fn status(obj: &StorageCluster, seen: &Observed, verdict: &Verdict<'_, Self>) -> StorageClusterStatus {
         status::status(obj, seen, verdict)
+    }
+
+    fn take_conditions(status: &mut StorageClusterStatus) -> Vec<Condition> {
+        std::mem::take(&mut status.conditions)
     }
 
     fn is_disruptive(call: &Call) -> bool {

@@ -1,6 +1,9 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
-use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
+use k8s_openapi::apimachinery::pkg::{
+    api::resource::Quantity,
+    apis::meta::v1::{Condition, Time},
+};
 use quartet_client::admin::MemberReport;
 use quartet_console::fleet;
 use quartet_crds::{
@@ -189,6 +192,10 @@ impl Kind for SyncClusters {
             operation: before.operation,
             recovery: before.recovery,
         }
+    }
+
+    fn take_conditions(status: &mut SyncClusterStatus) -> Vec<Condition> {
+        std::mem::take(&mut status.conditions)
     }
 
     fn is_disruptive(call: &Call) -> bool {

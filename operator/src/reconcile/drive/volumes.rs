@@ -4,13 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::{
-    api::core::v1::PersistentVolumeClaim,
-    apimachinery::pkg::apis::meta::v1::{Condition, Time},
-};
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::{Resource, runtime::events::EventType};
-use quartet_crds::conditions::{self, Observation, Reason, Type};
-use serde_json::{Value, json};
+use quartet_crds::conditions::{Observation, Reason, Type};
+use serde_json::json;
 
 use super::Situation;
 use crate::{
@@ -20,6 +17,7 @@ use crate::{
     members::expansion::{EXPANDED, EXPANDING, VolumeAction, VolumeStep},
     plan::list,
     reconcile::{Kind, common},
+    status::Conditions,
 };
 
 /// Maximum number of claims whose events are read.
@@ -34,23 +32,26 @@ pub(super) fn steps<K: Kind>(situation: &Situation<K>) -> Vec<VolumeStep<'_>> {
     valid.flat_map(|valid| K::volumes(valid, seen)).flat_map(|volumes| volumes.steps(inputs.now)).collect()
 }
 
-/// Takes the steps. Adds the condition `VolumesCannotGrow` to a complete status, or removes it.
-pub(super) async fn expand<K: Kind>(ctx: &Context, situation: &Situation<K>, status: &mut Value) {
-    let obstacles = take_steps(ctx, situation).await;
-    let Ok(mut all) = serde_json::from_value::<Vec<Condition>>(status["conditions"].clone()) else { return };
+/// Takes the steps. Returns the condition `VolumesCannotGrow` if something is in the way.
+pub(super) async fn expand<K: Kind>(ctx: &Context, situation: &Situation<K>) -> Option<Observation> {
+    let blocked = observation(&take_steps(ctx, situation).await)?;
+    ctx.events
+        .warn(&situation.obj.object_ref(&()), "Expand", blocked.reason.as_str(), &blocked.message)
+        .await;
+    Some(blocked)
+}
 
-    if let Some(blocked) = observation(&obstacles) {
-        ctx.events
-            .warn(&situation.obj.object_ref(&()), "Expand", blocked.reason.as_str(), &blocked.message)
-            .await;
-        let generation = status["observedGeneration"].as_i64();
-        all = conditions::update(&all, &[blocked], generation, &Time(situation.inputs.now));
-    } else {
-        all.retain(|condition| {
-            condition.type_ != Type::VolumesCannotGrow.as_str() || may_still_hold(situation, condition)
-        });
+/// Adds the condition that [`expand`] has returned, or removes it.
+pub(super) fn report<K: Kind>(
+    situation: &Situation<K>,
+    blocked: Option<&Observation>,
+    conditions: &mut Conditions,
+) {
+    if let Some(blocked) = blocked {
+        conditions.set(blocked);
+    } else if !conditions.get(Type::VolumesCannotGrow).is_some_and(|known| may_still_hold(situation, known)) {
+        conditions.remove(Type::VolumesCannotGrow);
     }
-    status["conditions"] = json!(all);
 }
 
 /// Whether the condition names a pod that does not answer now, and the spec is still the same.

@@ -16,7 +16,7 @@ use crate::{
     galera_cluster,
     plan::ObjectKind,
     spec::faults,
-    status::stalled,
+    status::{Conditions, stalled},
     storage_cluster,
 };
 
@@ -71,7 +71,8 @@ fn argo_cd_health(resource: &Value) -> String {
 /// Flux must agree.
 fn health<M: Model>(cluster: &mut Cluster<M>) -> String {
     let mut resource = json!(cluster.resource);
-    stalled::report(&mut resource["status"], Timestamp::UNIX_EPOCH);
+    let report = |_: &mut Value, conditions: &mut Conditions| stalled::report(conditions);
+    Conditions::edit(&Value::Null, &mut resource["status"], Timestamp::UNIX_EPOCH, report);
     *cluster.resource.status_mut() = serde_json::from_value(resource["status"].clone()).unwrap();
     let is_stalled = resource["status"].to_string().contains("\"Stalled\"");
     let health = argo_cd_health(&resource);

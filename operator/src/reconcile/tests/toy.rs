@@ -170,6 +170,10 @@ impl Kind for ToyKind {
         let operation = obj.status.as_ref().and_then(|status| status.operation.clone());
         ToyStatus { size: seen.member_size, reason, operation, ..ToyStatus::default() }
     }
+
+    fn take_conditions(status: &mut ToyStatus) -> Vec<Condition> {
+        std::mem::take(&mut status.conditions)
+    }
 }
 
 fn child(parent: &Parent, size: u32) -> ConfigMap {
