@@ -75,8 +75,8 @@ words! {
             => "Correct the field that the message names.",
         ImageInvalid: "`image` is not a valid image reference, or its MariaDB cannot load Quartet's library."
             => "Correct `image`, or remove it to use the default.",
-        ImageTooOld: "Members run a version of Quartet that ignores a field of the spec."
-            => "Use a newer `image`, or remove the field. If the update of the pods is waiting, set the annotation `quartet.dev/restart`.",
+        ImageTooOld: "A member runs a version of Quartet before 0.7.0, so the operator changes no pods and no settings, and takes no backups. Or a member ignores a setting that the message names."
+            => "For a version before 0.7.0, remove the old image from the spec or the chart, set `hibernated` to true, wait for the reason `Hibernated`, and set it to false. For an ignored setting, use a newer image, or remove the field. If the update of the pods is waiting, set the annotation `quartet.dev/restart`.",
         NameInvalid: "The resource's name cannot be used in the names of its objects."
             => "Create the resource under another name.",
         ReservedKey: "`podTemplate` or `inheritedMetadata` sets a label or annotation that belongs to the operator or to Kubernetes."

@@ -259,12 +259,6 @@ pub fn close() -> Record {
     Record { status: json!({"operation": null}), operation: None }
 }
 
-/// `member 2`, or `members 0 and 2`
-pub fn member_list<'a>(ordinals: impl IntoIterator<Item = &'a u16>) -> String {
-    let all: Vec<&u16> = ordinals.into_iter().collect();
-    format!("{} {}", if all.len() == 1 { "member" } else { "members" }, list(all))
-}
-
 /// `0, 1 and 2`
 pub fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();

@@ -37,12 +37,12 @@ mod causes;
 mod copies;
 mod drive;
 mod dry_run;
-mod levels;
 mod spread;
 mod surroundings;
 #[cfg(test)]
 mod tests;
 pub mod updates;
+mod versions;
 pub use crate::args::Settings;
 pub use drive::{Done, Situation, prepare, reconcile};
 pub use spread::Quorum;

@@ -64,7 +64,7 @@ impl<'a> CommonConditions<'a> {
         if let Some(taken) = name_conflict(self.outcome, self.label) {
             return taken;
         }
-        if blocked {
+        if blocked || self.reason == Reason::ImageTooOld {
             return Observation::new(Type::Degraded, true, self.reason, self.message());
         }
         let members = || members().map(|it| Observation { message: with_warning(&it.message, false), ..it });

@@ -1,22 +1,24 @@
 //! What a member in a pod checks before it starts: its settings must be for this pod, and for this volume. Both may
 //! have been restored from a backup of another cluster.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quartet_client::about::{ACCOUNTS_FILE, About, EXPECTED_RESTORE_FILE, RESTORED_FILE};
+use quartet_client::about::{ACCOUNTS_FILE, About, EXPECTED_RESTORE_FILE, OLDEST_LEVEL, RESTORED_FILE};
 use quartet_input::flags::listen_address;
+use quartet_replica::wire;
 use quartet_security::{namespace, resolver};
 use quartet_serve::server::Server;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// See [`About::level`]. The operator lists the fields of each level.
-const LEVEL: u32 = 5;
+// The operator must refuse the same members as their peers do, and does not link `quartet-replica`.
+const _: () = assert!(OLDEST_LEVEL == wire::OLDEST);
+
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the member may start. Returns false if the pod is stopped first.
@@ -52,7 +54,7 @@ async fn wait(own: String, mounts: &Path) -> io::Result<()> {
             }
         });
     }
-    quartet_serve::access::ABOUT.get_or_init(|| About::new(LEVEL, restored));
+    quartet_serve::access::ABOUT.get_or_init(|| About { level: wire::VERSION, restored, ..About::default() });
     Ok(())
 }
 
@@ -95,11 +97,7 @@ fn account(token: &str) -> Option<String> {
 }
 
 fn save_record(source: &Path, volume: &Path) -> io::Result<()> {
-    let (record, mut file) = (std::fs::read(source)?, tempfile::NamedTempFile::new_in(volume)?);
-    file.write_all(&record)?;
-    file.as_file().sync_all()?;
-    file.persist(volume.join(RESTORED_FILE))?;
-    std::fs::File::open(volume)?.sync_all()
+    quartet_supervise::state::write(&volume.join(RESTORED_FILE), &std::fs::read(source)?)
 }
 
 fn read(path: &Path) -> io::Result<Option<String>> {

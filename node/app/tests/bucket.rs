@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use quartet_backup::{Bucket, Chosen, Folder, Restore, Target};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::holes::Hole;
-use quartet_client::backup::{self, BACKUP_FILE, CheckedReport, RESTORE_FILE, Start};
+use quartet_client::backup::{self, BACKUP_FILE, RESTORE_FILE, Report, Start};
 use quartet_client::journal::{LongTask, TaskProgress};
 use quartet_test_support::{Cluster, until};
 use serde_json::json;
@@ -89,10 +89,9 @@ pub(crate) async fn back_up(member: &MemberClient, target: &Target) -> Result<St
 }
 
 /// The member's report after verification and retention.
-pub(crate) async fn checked(member: &MemberClient) -> CheckedReport {
-    let is_done =
-        |it: &CheckedReport| !it.checks.is_busy && (it.report.catalog.is_some() || it.report.error.is_some());
-    until("the backups are checked", async || member.checked_backups(None).await.ok().filter(is_done)).await
+pub(crate) async fn checked(member: &MemberClient) -> Report {
+    let is_done = |it: &Report| !it.checks.is_busy && (it.catalog.is_some() || it.error.is_some());
+    until("the backups are checked", async || member.backups().await.ok().filter(is_done)).await
 }
 
 /// The first hole in the archive after this backup.

@@ -122,7 +122,7 @@ pub(crate) fn set_options(folder: &Path, target: &ExtendedTarget) {
 /// Newest first. All are verified.
 pub(crate) async fn listed(member: &MemberClient) -> Vec<String> {
     let report = checked(member).await;
-    let names: Vec<_> = report.report.catalog.unwrap().backups.into_iter().map(|it| it.name).collect();
+    let names: Vec<_> = report.catalog.unwrap().backups.into_iter().map(|it| it.name).collect();
     assert!(report.checks.verified.keys().rev().eq(&names), "{:?}", report.checks);
     assert_eq!(report.checks.retention_error, None);
     names

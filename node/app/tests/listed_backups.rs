@@ -5,7 +5,7 @@ use std::path::Path;
 use futures::TryStreamExt;
 use quartet_backup::{Chosen, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
-use quartet_client::backup::{CheckedReport, LATEST};
+use quartet_client::backup::{LATEST, Report};
 use quartet_test_support::{sized, until};
 
 use crate::bucket::{Server, checked, set_target, start_backup};
@@ -61,7 +61,7 @@ impl Run<'_> {
         assert!(checks.damaged[&fourth].contains(&piece) && checks.retention_error.is_none(), "{checks:?}");
         let refusal = catalog::find(&self.server.prefix(), &self.restore(LATEST)).await.err().unwrap();
         assert!(refusal.to_string().ends_with(&format!("Choose one of: {third}, {second}")), "{refusal}");
-        self.member.checked_backups(Some(false)).await.unwrap();
+        self.member.checked_backups(false).await.unwrap();
         [(self.restore(&third), of_third), (self.restore(&second), of_second)]
     }
 
@@ -102,12 +102,11 @@ impl Run<'_> {
         piece
     }
 
-    async fn lists_after(&self, name: &str, wanted: &[&String]) -> CheckedReport {
+    async fn lists_after(&self, name: &str, wanted: &[&String]) -> Report {
         let ended = async || self.member.backups().await.ok()?.ended.filter(|it| it.name == name);
         assert_eq!(until("the backup ends", ended).await.error, None);
         let found = checked(&self.member).await;
-        let listed: Vec<_> =
-            found.report.catalog.iter().flat_map(|it| &it.backups).map(|it| &it.name).collect();
+        let listed: Vec<_> = found.catalog.iter().flat_map(|it| &it.backups).map(|it| &it.name).collect();
         assert!(listed == wanted && found.checks.verified.keys().rev().eq(listed), "{found:?}");
         found
     }

@@ -70,7 +70,7 @@ async fn seen(
         client.nodes(),
         client.replication_queue(None),
         list_files(&client, &of_files),
-        lost_files(&client),
+        client.lost_files(),
         s3
     )?;
     let page = PageData { nodes: nodes.nodes, replication_queue, files, lost_files, s3 };
@@ -85,14 +85,6 @@ async fn client(api: &Api, resource: &Resource) -> Result<StorageClient, Failure
 
 async fn list_files(client: &StorageClient, search: &Search) -> Result<FileList, ClientError> {
     client.list(search.q.trim(), search.after.as_deref(), FILES).await
-}
-
-async fn lost_files(client: &StorageClient) -> Result<LostFiles, ClientError> {
-    match client.lost_files().await {
-        // Earlier versions do not have this route.
-        Err(ClientError::Refused { status: 404, .. }) => Ok(LostFiles::default()),
-        lost => lost,
-    }
 }
 
 /// While a bucket is open, the search is for its objects.
@@ -196,7 +188,7 @@ async fn nodes_section(View { api, resource, .. }: View) -> Result<Markup, Failu
 }
 
 async fn lost_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
-    Ok(lost(&lost_files(&client(&api, &resource).await?).await?))
+    Ok(lost(&client(&api, &resource).await?.lost_files().await?))
 }
 
 async fn queue_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {

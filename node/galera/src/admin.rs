@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use quartet_client::admin::MEMBERS;
-use quartet_client::galera::{Bootstrap, Drain, FullReport, Report};
+use quartet_client::galera::{Bootstrap, Drain, MemberReport};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, routes, token};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ pub fn router(
 /// An older status is not returned, because the operator must not base decisions on it.
 const FRESH: Duration = Duration::from_secs(5);
 
-async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<Report>, Refusal> {
+async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<MemberReport>, Refusal> {
     if let Some(members) = headers.get(MEMBERS).and_then(|members| members.to_str().ok()) {
         admin.peers.set_addresses(members);
     }
@@ -53,11 +53,8 @@ async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<J
         return Err(Refusal::unavailable("stale", "the status of the member is outdated"));
     }
 
-    let differing_tables = published.findings.differing.clone();
-    let mut report = Report::default();
-    report.full = FullReport { member: published.member.clone(), differing_tables };
-    report.rotates_ports = true;
-    Ok(Json(report))
+    let differing_tables = published.compared.differing.clone();
+    Ok(Json(MemberReport { differing_tables, ..published.member.clone() }))
 }
 
 async fn bootstrap(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<Value>, Refusal> {

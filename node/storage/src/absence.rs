@@ -35,8 +35,8 @@ pub(crate) async fn announce(storage: &Storage) -> Result<(), NamingError> {
         return Ok(());
     }
 
-    let replace_after =
-        storage.settings.additions.borrow().replace_after().or(storage.settings.replace_after);
+    let of_operator = storage.settings.additions.borrow().replace_after_seconds;
+    let replace_after = of_operator.map(Duration::from_secs).or(storage.settings.replace_after);
     let is_absent = |node: &u16| {
         let Some(limit) = replace_after else { return false };
         let seen = storage.peers.health.of(*node).unwrap_or_default();

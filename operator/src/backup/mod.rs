@@ -21,7 +21,7 @@ use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Time
 use quartet_client::about::{ACCOUNTS_FILE, EXPECTED_RESTORE_FILE, RESTORED_FILE};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::options::FILE as OPTIONS_FILE;
-use quartet_client::backup::standby::{FILE as STANDBY_FILE, PROMOTION_FILE, PromotionReport};
+use quartet_client::backup::standby::{FILE as STANDBY_FILE, PROMOTION_FILE, StandbyReport};
 use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
@@ -33,7 +33,6 @@ use crate::{
     children::{Parent, hash, secrets::value},
     failure::Failure,
     kube::Context,
-    members::support::Support,
     members::{
         Members,
         observe::{TOKEN, ask_each, member_client, secrets},
@@ -76,10 +75,8 @@ pub struct Seen {
     reports: Option<BTreeMap<u16, Report>>,
     /// The report of [`View::checker`].
     checks: Checks,
-    support: Support,
-    differential_support: Support,
-    /// None for a member that does not know standbys.
-    standby: BTreeMap<u16, Option<PromotionReport>>,
+    /// Routers without a vote do not answer.
+    standby: BTreeMap<u16, StandbyReport>,
 }
 
 /// What follows from a [`View`], beside the changes to the plan.
@@ -124,12 +121,12 @@ impl Seen {
         if view.restore().is_some() || (view.spec.backup.is_some() && !plan.has_steps()) {
             let checker = view.checker();
             let ask = |ordinal, member: MemberClient| async move {
-                member.checked_backups(Some(Some(ordinal) == checker)).await
+                member.checked_backups(Some(ordinal) == checker).await
             };
             let answers = ask_each(ctx, view.members, ask).await;
             self.checks =
                 checker.and_then(|it| answers.get(&it)).map(|it| it.checks.clone()).unwrap_or_default();
-            self.reports = Some(answers.into_iter().map(|(ordinal, it)| (ordinal, it.report)).collect());
+            self.reports = Some(answers);
             Box::pin(self.ask_standby(ctx, view)).await;
         }
     }
@@ -163,13 +160,7 @@ pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: 
     // A standby's own backups begin after its promotion.
     let target = settings::target(view, seen).filter(|_| decision.status.standby().is_none());
     schedule::next(view, seen, target.as_ref(), now, &mut decision);
-    settings::add(
-        plan,
-        view,
-        seen,
-        target.and_then(|target| target.ok().or_else(|| view.last_target())),
-        restore,
-    );
+    settings::add(plan, view, target.and_then(|target| target.ok().or_else(|| view.last_target())), restore);
     let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
     if is_running || decision.is_listing || decision.restoring.is_some() {
         plan.recheck_after = Some(plan.recheck_after.map_or(WAITING, |planned| planned.min(WAITING)));

@@ -1,68 +1,34 @@
-//! The fields of `spec.backup` and `spec.restore` that members of earlier versions do not know.
-//!
-//! Their safety does not depend on what the members answer, because an older one can start at any time: see
-//! [`ExtendedTarget::for_released`].
+//! The options of `spec.backup` and `spec.restore`, beside the bucket and the number of backups.
 
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use quartet_client::additions::{self, Additions};
-use quartet_client::backup::options::{ExtendedTarget, RequestStyle, TargetOptions};
+use quartet_client::additions::Additions;
+use quartet_client::backup::options::{RequestStyle, TargetOptions};
 use quartet_crds::{
     common::{Addressing, Backup, BackupBucket, Compression, ServerSideEncryption},
     conditions::Reason,
 };
 
-use super::{Seen, View, schedule};
-use crate::{
-    kube::Context,
-    members::{
-        Members,
-        support::{self, Support},
-    },
-    reconcile::Fault,
-    spec::faults::fault,
-};
+use super::{View, schedule};
+use crate::{reconcile::Fault, spec::faults::fault};
 
-/// The first [level](quartet_client::about::About::level) that knows the options.
-const LEVEL: u32 = 3;
-/// The first level that knows differential backups.
-const DIFFERENTIAL_LEVEL: u32 = 4;
 const LONGEST_MONTH: SignedDuration = SignedDuration::from_hours(31 * 24);
 
-impl Seen {
-    /// Follows [`Self::ask`]. `all`: every StatefulSet of the resource.
-    pub(crate) async fn ask_support(&mut self, ctx: &Context, view: &View<'_>, all: &[&Members]) {
-        let waits = |spec: &Backup| {
-            wants_zstd(spec) || spec.full_every.is_some() || style(&spec.s3) != RequestStyle::default()
-        };
-        if self.reports.is_none() || !view.spec.backup.as_ref().is_some_and(waits) {
-            return;
-        }
-
-        let answers = support::ask(ctx, all).await;
-        self.support = Support::of(LEVEL, all, &answers);
-        self.differential_support = Support::of(DIFFERENTIAL_LEVEL, all, &answers);
-    }
-}
-
-pub(super) fn of(spec: &Backup, view: &View<'_>, seen: &Seen) -> TargetOptions {
-    let may_compress = seen.support.allows(view.last_target().is_some_and(|last| last.options.zstd));
+pub(super) fn of(spec: &Backup) -> TargetOptions {
     TargetOptions {
         keep_for_seconds: spec.keep_for.as_ref().and_then(|period| Some(period.length()?.as_secs())),
-        zstd: wants_zstd(spec) && may_compress,
+        zstd: spec.compression == Some(Compression::Zstd),
         requests: style(&spec.s3),
     }
 }
 
-/// The options that version 0.5.0 would refuse among the others.
-pub(super) fn additions(view: &View<'_>, seen: &Seen) -> Additions {
-    let was_on = view.live::<Additions>(additions::FILE).is_some_and(|last| last.full_every().is_some());
+/// The options that the last release would refuse among the others.
+pub(super) fn additions(view: &View<'_>) -> Additions {
+    let spec = view.spec.backup.as_ref();
     let mut added = Additions::default();
-    added.set_history_schedule(view.spec.backup.as_ref().map(history_schedule));
-    if seen.differential_support.allows(was_on) {
-        added.set_full_every(view.spec.backup.as_ref().and_then(full_every));
-    }
+    added.history_schedule = spec.map(history_schedule);
+    added.full_every_seconds = spec.and_then(full_every).map(|period| period.as_secs());
     added
 }
 
@@ -83,18 +49,6 @@ pub(super) fn style(spec: &BackupBucket) -> RequestStyle {
         encryption: spec.server_side_encryption.map(header),
         kms_key_id: spec.kms_key_id.as_ref().map(|key| key.trim().to_owned()),
     }
-}
-
-/// Why no backup may start.
-pub(super) fn obstacle(target: &ExtendedTarget, seen: &Seen) -> Option<String> {
-    let Support::Lacking(pod) = &seen.support else { return None };
-    let field = if target.options.requests.virtual_host { "addressing" } else { "serverSideEncryption" };
-    target.for_released().is_none().then(|| {
-        format!(
-            "{pod} runs an older version of Quartet, which does not know spec.backup.s3.{field}. It does not use the \
-             bucket, and no backup starts until it is updated."
-        )
-    })
 }
 
 pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
@@ -122,10 +76,6 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
         }
     }
     found
-}
-
-fn wants_zstd(spec: &Backup) -> bool {
-    spec.compression == Some(Compression::Zstd)
 }
 
 /// None if it is absent or invalid.

@@ -80,12 +80,11 @@ fn recorded<'a>(view: &View<'a>) -> Option<&'a str> {
 async fn running(ctx: &Context, view: &View<'_>) -> Option<String> {
     view.spec.backup.as_ref()?;
     let checker = view.checker();
-    let ask = |ordinal, member: MemberClient| async move {
-        member.checked_backups(Some(Some(ordinal) == checker)).await
-    };
+    let ask =
+        |ordinal, member: MemberClient| async move { member.checked_backups(Some(ordinal) == checker).await };
     let answers = ask_each(ctx, view.members, ask).await;
 
-    answers.values().find_map(|answer| answer.report.running.clone()).or_else(|| {
+    answers.values().find_map(|answer| answer.running.clone()).or_else(|| {
         // The silence of a ready member does not prove that its backup has ended.
         let attempt =
             view.status.last_backup_attempt.as_ref().filter(|attempt| attempt.ended_at.is_none())?;

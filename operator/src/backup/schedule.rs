@@ -12,13 +12,8 @@ use quartet_crds::{
     duration::Duration,
 };
 
-use super::{Decision, Seen, View, holes, options, time};
-use crate::{
-    members::{pods::is_ready, support::Support},
-    names,
-    reconcile::Fault,
-    spec::faults,
-};
+use super::{Decision, Seen, View, holes, time};
+use crate::{members::pods::is_ready, names, reconcile::Fault, spec::faults};
 
 /// After the first failure. It doubles with each further one.
 const FIRST_PAUSE: SignedDuration = SignedDuration::from_secs(15);
@@ -57,10 +52,11 @@ pub(super) fn next(
         decision.status = BackupStatus { restore: decision.status.restore.take(), ..BackupStatus::default() };
         return;
     };
-    let target = match usable(target, seen) {
-        Ok(target) => target,
-        Err((reason, message)) => {
-            decision.backed_up = Some(Observation::new(Type::BackedUp, false, reason, message));
+    let target = match target {
+        Ok(extended) => &extended.target,
+        Err(fault) => {
+            decision.backed_up =
+                Some(Observation::new(Type::BackedUp, false, fault.reason, fault.to_string()));
             return;
         }
     };
@@ -113,8 +109,6 @@ pub(super) fn next(
     }
     let failure = failure.map(|why| (Reason::BackupFailed, why)).or(earlier_failure);
     let problem = failure.or_else(|| problem(view, status, checks));
-    let problem =
-        problem.filter(|(reason, _)| *reason != Reason::ImageTooOld || seen.support != Support::All);
     report(spec, problem, checks, now, decision);
 }
 
@@ -175,15 +169,6 @@ pub(super) fn interval(schedule: &str) -> Option<SignedDuration> {
     let times = std::iter::successors(Some(Timestamp::UNIX_EPOCH), |last| after(schedule, *last));
     let times: Vec<Timestamp> = times.skip(1).take(8).collect();
     times.windows(2).map(|pair| pair[1].duration_since(pair[0])).min()
-}
-
-/// The error says why no backup can start.
-fn usable<'a>(
-    target: &'a Result<ExtendedTarget, Fault>,
-    seen: &Seen,
-) -> Result<&'a Target, (Reason, String)> {
-    let extended = target.as_ref().map_err(|fault| (fault.reason, fault.to_string()))?;
-    options::obstacle(extended, seen).map_or(Ok(&extended.target), |why| Err((Reason::ImageTooOld, why)))
 }
 
 /// A problem stays until the checker reports otherwise.

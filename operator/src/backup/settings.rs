@@ -33,9 +33,9 @@ const UID_CHARS: usize = 8;
 /// None without `spec.backup`.
 pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<ExtendedTarget, Fault>> {
     let spec = view.spec.backup.as_ref()?;
-    let options = options::of(spec, view, seen);
+    let options = options::of(spec);
     let changed = (options != TargetOptions::default()).then(|| json!(options).to_string());
-    let added = options::additions(view, seen).text();
+    let added = options::additions(view).text();
 
     Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| {
         let target = Target {
@@ -157,7 +157,6 @@ fn folders(prefix: &str) -> impl Iterator<Item = &str> {
 pub(super) fn add<Call>(
     plan: &mut Plan<Call>,
     view: &View<'_>,
-    seen: &Seen,
     target: Option<ExtendedTarget>,
     restore: Option<Restore>,
 ) {
@@ -168,13 +167,11 @@ pub(super) fn add<Call>(
         policy.spec.get_or_insert_default().egress.get_or_insert_default().extend(rules.clone());
     }
 
-    let released = target.as_ref().and_then(ExtendedTarget::for_released);
     let extended = OptionsFile {
-        backup: target.filter(|target| target.options != TargetOptions::default()),
+        backup: target,
         restore: view.restore().map(|spec| options::style(&spec.s3)).unwrap_or_default(),
     };
     let files = [
-        (BACKUP_FILE, released.map(|it| json!(it))),
         (RESTORE_FILE, restore.map(|it| json!(it))),
         (OPTIONS_FILE, (extended != OptionsFile::default()).then(|| json!(extended))),
     ];
@@ -182,7 +179,7 @@ pub(super) fn add<Call>(
         let files =
             files.into_iter().filter_map(|(name, file)| Some((name.to_owned(), text(&file?.to_string()))));
         let added =
-            options::additions(view, seen).text().map(|content| (additions::FILE.to_owned(), text(&content)));
+            options::additions(view).text().map(|content| (additions::FILE.to_owned(), text(&content)));
         admin.data.get_or_insert_default().extend(files.chain(added));
     }
 }
@@ -194,6 +191,7 @@ impl View<'_> {
     }
 
     /// The last valid settings for backups. An adopted Secret has those of another resource.
+    /// A Secret that 0.7.0 or an earlier release has written may have only the [`BACKUP_FILE`].
     pub(super) fn last_target(&self) -> Option<ExtendedTarget> {
         let extended = self.live::<OptionsFile>(OPTIONS_FILE).and_then(|file| file.backup);
         let last = extended.or_else(|| self.live::<Target>(BACKUP_FILE).map(ExtendedTarget::from));

@@ -6,12 +6,9 @@
 //! 3. It is complete when every shard has a primary. Backups and alerts must not wait for the replicas' copies.
 
 use jiff::{SignedDuration, Timestamp};
-use quartet_client::{
-    admin::{AdminError, MemberClient},
-    backup::{
-        LATEST, TRYING_AGAIN, parse_name,
-        standby::{Promotion, Standby, StandbyReport},
-    },
+use quartet_client::backup::{
+    LATEST, TRYING_AGAIN, parse_name,
+    standby::{Promotion, Standby, StandbyReport},
 };
 use quartet_crds::{common::RestoreStatus, conditions::Reason};
 
@@ -19,7 +16,6 @@ use super::{Decision, PROMOTE_NOW, Seen, View, restore::chosen, time};
 use crate::{
     kube::Context,
     members::observe::ask_all,
-    names,
     plan::{Plan, WAITING},
     reconcile::Fault,
     spec::faults::fault,
@@ -48,25 +44,19 @@ impl Seen {
             return;
         }
 
-        let ask = |member: MemberClient| async move {
-            match member.promotion().await {
-                Err(AdminError::Refused { status: 404, .. }) => Ok(None),
-                answer => answer.map(Some),
-            }
-        };
-        self.standby = ask_all(ctx, view.members, ask).await;
+        self.standby = ask_all(ctx, view.members, |member| async move { member.standby().await }).await;
     }
 
     /// The report of the router that knows most.
     fn standby_report(&self) -> StandbyReport {
-        let reports = self.standby.values().flatten().map(|report| &report.standby);
+        let reports = self.standby.values();
         let newest =
             reports.max_by_key(|report| (report.is_promoted, report.until, report.problem.is_some()));
         newest.cloned().unwrap_or_default()
     }
 
     fn left_behind(&self) -> Option<&str> {
-        self.standby.values().flatten().find_map(|report| report.left_behind.as_deref())
+        self.standby.values().find_map(|report| report.left_behind.as_deref())
     }
 }
 
@@ -147,7 +137,7 @@ pub(super) fn next<Call>(
         return;
     }
 
-    let Some((reason, mut message)) = old_image(view, seen).or_else(|| obstacle(status, &report, now)) else {
+    let Some((reason, mut message)) = obstacle(status, &report, now) else {
         return wait_for_members(plan, &report);
     };
     if let Some(why) = below_floor(view, status, &report) {
@@ -160,16 +150,6 @@ pub(super) fn next<Call>(
         message = format!("{message} {}", plan.message);
     }
     decision.restoring = Some((reason, message));
-}
-
-/// Routers that do not vote report neither on backups nor on a standby.
-fn old_image(view: &View<'_>, seen: &Seen) -> Option<(Reason, String)> {
-    let (ordinal, _) = seen.reports().find(|(ordinal, _)| seen.standby.get(ordinal) == Some(&None))?;
-    let message = format!(
-        "{} runs an older version of Quartet, which does not know spec.restore.follow. Update spec.router.image.",
-        names::member(view.members.set_name(), ordinal)
-    );
-    Some((Reason::ImageTooOld, message))
 }
 
 /// Why the standby is not Ready, whatever the state of its pods.

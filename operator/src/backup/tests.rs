@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use quartet_client::backup::{
-    self, BACKUP_FILE, Catalog, Checks, Chosen, Ended, RESTORE_FILE, Report, Restore, RestoreReport, Summary,
-    Target,
+    self, Catalog, Checks, Chosen, Ended, RESTORE_FILE, Report, Restore, RestoreReport, Summary, Target,
 };
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
@@ -18,7 +17,6 @@ use quartet_crds::{
 use serde_json::{Value, json};
 
 use super::{Decision, Seen, View, complete, faults};
-use crate::members::support::Support;
 use crate::{
     children::{
         Parent,
@@ -39,7 +37,6 @@ struct World {
     has_volumes: bool,
     report: Report,
     checks: Checks,
-    support: Support,
     problem: Option<(Reason, String)>,
     now: Timestamp,
 }
@@ -64,7 +61,6 @@ impl World {
             has_volumes: false,
             report: Report::default(),
             checks: Checks::default(),
-            support: Support::Unknown,
             problem: None,
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
         }
@@ -93,10 +89,13 @@ impl World {
             secrets: secrets.into(),
             reports: Some([(0, self.report.clone())].into()),
             checks: self.checks.clone(),
-            support: self.support.clone(),
-            differential_support: self.support.clone(),
             standby: BTreeMap::new(),
         }
+    }
+
+    /// What the members have now.
+    fn target(&self) -> Option<Target> {
+        Some(self.view().last_target()?.target)
     }
 
     fn faults(&self) -> String {
@@ -132,7 +131,7 @@ fn every_request_and_scheduled_time_gets_a_backup_despite_faults() {
                 // Otherwise the member was killed.
                 world.report.ended = (!has_faults || random.bool()).then_some(Ended { name, error });
             }
-            world.report.revision = world.view().live::<Target>(BACKUP_FILE).map(|it| it.revision);
+            world.report.revision = world.target().map(|it| it.revision);
             world.report.catalog = Some(Catalog { listed_at: world.now, backups: bucket.clone() });
             let before = world.status.clone();
             let (_, decision) = world.reconcile(Plan::settled());
@@ -166,7 +165,7 @@ fn every_request_and_scheduled_time_gets_a_backup_despite_faults() {
 fn a_backup_that_is_overdue_is_reported() {
     let mut world = World::new("backup", json!({}));
     world.reconcile(Plan::settled());
-    let target: Target = world.view().live(BACKUP_FILE).unwrap();
+    let target: Target = world.target().unwrap();
     assert_eq!(format!("{:?}", target.s3), "https://s3.us-east-1.amazonaws.com/backups/prod/a");
     assert_eq!((target.s3.access_key_id.as_str(), target.cluster.as_str()), ("app", "demo-1a2b3c4d"));
     let backups =
@@ -184,7 +183,7 @@ fn a_backup_that_is_overdue_is_reported() {
 fn the_status_shows_verification_damage_and_refused_deletions() {
     let mut world = World::new("backup", json!({}));
     world.reconcile(Plan::settled());
-    world.report.revision = world.view().live::<Target>(BACKUP_FILE).map(|it| it.revision);
+    world.report.revision = world.target().map(|it| it.revision);
     let backups =
         vec![Summary { name: "b".into(), started_at: world.now, completed_at: world.now, bytes: 1 }];
     world.report.catalog = Some(Catalog { listed_at: world.now, backups });
@@ -233,7 +232,7 @@ fn wrong_settings_name_their_field() {
         world.keys.insert("AWS_ENDPOINT_URL", endpoint);
         let message = world.reconcile(Plan::settled()).1.backed_up.unwrap().message;
         assert!(message.contains("secretRef: Secret \"s3\" needs an AWS_ENDPOINT_URL"), "{message}");
-        assert!(world.view().live::<Target>(BACKUP_FILE).is_some(), "the last valid settings stay");
+        assert!(world.target().is_some(), "the last valid settings stay");
     }
     world.spec.backup.as_mut().unwrap().s3.prefix = "a/../b".into();
     assert!(world.faults().starts_with("spec.backup.s3.prefix: "));

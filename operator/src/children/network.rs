@@ -1,6 +1,6 @@
 //! Rules of NetworkPolicies.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::collections::BTreeMap;
 
 use k8s_openapi::{
     api::networking::v1::{
@@ -101,10 +101,6 @@ fn labelled(key: &str, value: &str) -> LabelSelector {
 
 pub fn tcp(number: u16) -> NetworkPolicyPort {
     port("TCP", number)
-}
-
-pub fn tcp_range(numbers: &RangeInclusive<u16>) -> NetworkPolicyPort {
-    NetworkPolicyPort { end_port: Some(i32::from(*numbers.end())), ..tcp(*numbers.start()) }
 }
 
 pub fn udp(number: u16) -> NetworkPolicyPort {

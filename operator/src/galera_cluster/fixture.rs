@@ -183,7 +183,6 @@ impl Model for Galera {
             differing_tables: cluster.own.differing_tables.clone(),
             members: cluster.members(),
             reports: cluster.reports(),
-            rotating_ports: cluster.reports().into_keys().collect(),
             proxy: cluster.proxy(),
             proxy_budget: cluster.budgets.get(&names::proxy(Self::NAME)).cloned(),
             own_secrets: cluster.secrets.clone(),

@@ -38,8 +38,6 @@ pub struct LiveCluster {
     pub reports: BTreeMap<u16, MemberReport>,
     /// Tables whose rows differ between members.
     pub differing_tables: BTreeSet<String>,
-    /// The members that report that they use only the rotated ports for full copies.
-    pub rotating_ports: BTreeSet<u16>,
     pub proxy: Option<Deployment>,
     pub proxy_pods: Vec<Pod>,
     pub proxy_budget: Option<PodDisruptionBudget>,
@@ -87,9 +85,8 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let (namespace, name) = (parent.namespace.as_str(), parent.name.as_str());
     let set = parent.set(Some(MEMBER));
     let recorded = obj.status.as_ref().map_or(0, |status| status.members.len());
-    let report = |member| async move { ManagerClient::new(member).whole_report().await };
-    let members =
-        observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |it| it.full.member.ordinal);
+    let report = |member| async move { ManagerClient::new(member).report().await };
+    let members = observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |it| it.ordinal);
     let (proxy_name, proxy_labels) = (names::proxy(name), parent.query(Some(PROXY)));
     let proxies = future::try_join3(
         owned::<Deployment>(ctx, &parent, &proxy_name),
@@ -110,24 +107,18 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let of_storage = storage_databases.keys().map(|cluster| names::user(name, &names::storage_user(cluster)));
     let missing = of_storage.filter(|secret| !own_secrets.contains_key(secret)).collect();
     own_secrets.extend(secrets(ctx, namespace, missing, Some(&parent)).await?);
-    let import = if import::is_unfinished(obj) {
-        let reports =
-            observe::ask_all(ctx, &members, |member| async move { member.import_report().await }).await;
+    let mut import = if import::is_unfinished(obj) {
+        let reports = observe::ask_all(ctx, &members, |member| async move { member.import().await }).await;
         reports.into_values().flatten().next()
     } else {
         None
     };
     Ok(LiveCluster {
-        import_differences: import.as_ref().and_then(|report| report.differences.clone()),
-        import: import.map(|report| report.progress),
+        import_differences: import.as_mut().and_then(|progress| progress.differences.take()),
+        import,
         members,
-        differing_tables: reports.values().flat_map(|it| it.full.differing_tables.clone()).collect(),
-        rotating_ports: reports
-            .iter()
-            .filter(|(_, it)| it.rotates_ports)
-            .map(|(ordinal, _)| *ordinal)
-            .collect(),
-        reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.full.member)).collect(),
+        differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),
+        reports,
         proxy,
         proxy_pods,
         proxy_budget,

@@ -40,7 +40,7 @@ const HELD_UP_UNTIL: f64 = 0.1;
 /// How a member's message begins if its server cannot load `provider.c` of `quartet-galera`.
 pub(super) const PLAIN_GALERA: &str = "runs plain Galera";
 
-/// Released members report this only in the text of their message.
+/// Members report this only in the text of their message.
 pub(super) fn runs_plain_galera(report: &MemberReport) -> bool {
     report.message.as_ref().is_some_and(|message| message.starts_with(PLAIN_GALERA))
 }

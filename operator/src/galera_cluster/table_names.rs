@@ -17,7 +17,7 @@ pub(super) const FLAG: &str = "--lower-case-table-names";
 /// How a member's error begins if its data has another value than its settings.
 const CONFLICT: &str = "the data has lower_case_table_names";
 
-/// Whether a member rejects its settings because of its data. Released members report this only as text.
+/// Whether a member rejects its settings because of its data. Members report this only as text.
 pub(super) fn is_conflict(config_refused: &str) -> bool {
     config_refused.starts_with(CONFLICT)
 }

@@ -103,6 +103,10 @@ impl<'a> PodHealth<'a> {
         }
     }
 
+    pub(crate) fn has_answered(&self) -> bool {
+        self.answer.is_some()
+    }
+
     pub(super) fn standing(&self) -> Option<Standing> {
         self.answer.map(|answer| answer.standing)
     }

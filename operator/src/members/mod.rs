@@ -11,7 +11,6 @@ pub mod observe;
 pub mod pods;
 pub(crate) mod resize;
 pub mod rollout;
-pub mod support;
 pub mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -39,7 +39,7 @@ pub(crate) trait OnRaft: Sized {
     }
 
     /// Whether the member is ready as a learner of a group with these voters.
-    fn serves_as_learner(_cluster: &Cluster<Self>, _ordinal: u16, _voters: &[Peer]) -> bool {
+    fn serves_as_learner(_ordinal: u16, _voters: &[Peer]) -> bool {
         false
     }
 

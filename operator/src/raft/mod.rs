@@ -202,7 +202,7 @@ pub fn children<Call>(view: &ClusterView<'_>, plan: &mut crate::plan::Plan<Call>
     plan.apply.extend(restore_labels(set, members));
 }
 
-/// The member's message, if it is the warning about the room for durable keys. Released members mark it only by its text.
+/// The member's message, if it is the warning about the room for durable keys. Members mark it only by its text.
 pub(crate) fn durable_keys_warning(report: &MemberReport) -> Option<&str> {
     report.message.as_deref().filter(|message| message.starts_with(DURABLE_KEYS_FULL))
 }

@@ -54,8 +54,7 @@ fn recorded<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<
     let ((members, taker), status) = (K::backup_members(obj, seen)?, status_of::<K>(obj));
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
     let problem = conditions.find(|it| it["type"] == Type::BackedUp.as_str()).and_then(|condition| {
-        let reported =
-            [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed, Reason::ImageTooOld];
+        let reported = [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed];
         let reason = reported.into_iter().find(|it| condition["reason"] == it.as_str())?;
         Some((reason, schedule::without_remarks(condition["message"].as_str()?).to_owned()))
     });

@@ -66,11 +66,8 @@ pub(super) async fn admit_account<Call>(
     else {
         return Ok(());
     };
-    let current = match store::get::<ServiceAccount>(ctx, &parent.namespace, name).await {
-        // The role of version 0.2 lacks this permission.
-        Err(failure) if failure.class.is_refusal() => return Ok(()),
-        account => account?.and_then(|account| account.uid()),
-    };
+    let account = store::get::<ServiceAccount>(ctx, &parent.namespace, name).await?;
+    let current = account.and_then(|account| account.uid());
     let own = view.members.secret.as_ref().filter(|live| apply::is_owned(&live.metadata, &parent.uid));
     let listed =
         own.and_then(|live| String::from_utf8(value(live, ACCOUNTS_FILE)?.0).ok()).unwrap_or_default();

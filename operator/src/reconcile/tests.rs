@@ -27,3 +27,4 @@ mod switchovers;
 mod tokens;
 mod tools;
 mod toy;
+mod versions;

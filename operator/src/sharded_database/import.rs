@@ -7,7 +7,7 @@ use k8s_openapi::{
     ByteString,
     api::{core::v1::Secret, networking::v1::NetworkPolicy},
 };
-use quartet_client::import::{Difference, FILE, Phase, Progress, Report, Request, SOURCE_WAL_BYTES, Source};
+use quartet_client::import::{Difference, FILE, Phase, Progress, Request, SOURCE_WAL_BYTES, Source};
 use quartet_crds::{
     common::{Import, ImportStatus, UriRef},
     conditions::{Observation, Reason},
@@ -58,11 +58,11 @@ pub(super) async fn observe(
     let names: BTreeSet<_> = obj.spec.import.iter().map(|it| it.uri_secret_ref.name.clone()).collect();
     let namespace = obj.metadata.namespace.as_deref().unwrap_or_default();
     seen.secret = observe::secrets(ctx, namespace, names, None).await?.into_values().next();
-    let reports = observe::ask_all(ctx, routers, |router| async move { router.import_report().await }).await;
-    let rank = |report: &Report| (report.progress.phase, report.differences.is_some());
-    if let Some(report) = reports.into_values().flatten().max_by_key(rank) {
-        seen.progress = Some(report.progress);
-        seen.differences = report.differences;
+    let reports = observe::ask_all(ctx, routers, |router| async move { router.import().await }).await;
+    let rank = |report: &Progress| (report.phase, report.differences.is_some());
+    if let Some(mut report) = reports.into_values().flatten().max_by_key(rank) {
+        seen.differences = report.differences.take();
+        seen.progress = Some(report);
     }
     Ok(seen)
 }

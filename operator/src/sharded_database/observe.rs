@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future;
 use k8s_openapi::api::core::v1::Secret;
 use quartet_client::{
-    admin::{AdminError, MemberClient},
+    admin::MemberClient,
     database::{InstanceClient, InstanceReport, InstanceState},
-    moves::Contents,
 };
 use quartet_crds::{
     conditions::{self, Type},
@@ -118,16 +117,11 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     Ok(seen)
 }
 
-/// Other conditions report the routers that do not answer. Older routers cannot tell.
+/// Other conditions report the routers that do not answer.
 async fn router_problems(ctx: &Context, routers: &raft::Observed) -> BTreeMap<u16, String> {
-    let problem = |router: MemberClient| async move {
-        match router.reachability().await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
-            answer => answer.map(|it| it.problem),
-        }
-    };
-    let answers = observe::ask_all(ctx, &routers.members, problem).await;
-    answers.into_iter().filter_map(|(ordinal, problem)| Some((ordinal, problem?))).collect()
+    let answers =
+        observe::ask_all(ctx, &routers.members, |router| async move { router.reachability().await }).await;
+    answers.into_iter().filter_map(|(ordinal, answer)| Some((ordinal, answer.problem?))).collect()
 }
 
 /// Reads the record of the shards from the status, or else from the claims, or else from the volumes.
@@ -141,15 +135,7 @@ async fn record(ctx: &Context, obj: &ShardedDatabase, parent: &Parent) -> Result
     if !survey::is_needed(obj) || survey::check(parent, &annotated, &found).is_ok() {
         return Ok(known(survey::listed(annotated, &obj.spec)));
     }
-    let contents = |member: MemberClient| async move {
-        match member.contents().await {
-            // An older manager cannot tell, so its volume counts as one with data.
-            Err(AdminError::Refused { status: 404, .. }) => {
-                Ok(Contents { version: Some(obj.spec.version.clone()), record: None })
-            }
-            answer => answer,
-        }
-    };
+    let contents = |member: MemberClient| async move { member.contents().await };
     let examine = |place: (u32, u16)| async move {
         let seen = one_shard(ctx, &shard(parent, place.0, place.1), obj.spec.replicas_per_shard + 1).await?;
         let answers = observe::ask_all(ctx, &seen.members, contents).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::{additions, database::INTERNAL_USER, login::Login, rights};
+use quartet_client::{additions, database::INTERNAL_USER, login::Login};
 use quartet_console::fleet::ACTIVITY_USER;
 use quartet_crds::sharded_database::User;
 
@@ -33,21 +33,18 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
         .console
         .iter()
         .flat_map(|user| [USER, ACTIVITY_USER].map(|name| (name.to_owned(), text(&user.password))));
-    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(settings(valid, seen));
+    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(settings(valid));
     let data: BTreeMap<String, ByteString> =
         users.chain(own).chain(super::import::file(valid, seen)).collect();
     secret(&valid.parent, name, data, live)
 }
 
-/// The files of settings that are in the Secret of passwords.
-fn settings(valid: &Valid, seen: &Observed) -> Vec<(String, ByteString)> {
-    let (released, mut added) = super::users::rights(&valid.spec);
+/// The file of settings that is in the Secret of passwords.
+fn settings(valid: &Valid) -> Option<(String, ByteString)> {
+    let mut added = super::users::rights(&valid.spec);
     added.import_accept = valid.spec.import.iter().flat_map(|import| import.accept.clone()).collect();
-    added.set_keeps_change_streams(super::streams::is_on(valid, seen));
-
-    let released = (!released.is_empty()).then(|| serde_json::json!(released).to_string());
-    let files = [(rights::FILE, released), (additions::FILE, added.text())];
-    files.into_iter().filter_map(|(name, content)| Some((name.to_owned(), text(&content?)))).collect()
+    added.keep_change_streams = valid.spec.replication.keep_change_streams;
+    Some((additions::FILE.to_owned(), text(&added.text()?)))
 }
 
 /// A live password is kept. If somebody has made it invalid, the password that is in use replaces it.

@@ -1,12 +1,9 @@
-//! `replication.keepChangeStreams`: when the members get it, and the condition `ChangeStreamsProtected`.
+//! `replication.keepChangeStreams`: the reports of the members, and the condition `ChangeStreamsProtected`.
 
 use std::collections::BTreeMap;
 
 use futures::future;
-use quartet_client::{
-    additions::{self, Additions},
-    streams::{SlotState, SlotsReport},
-};
+use quartet_client::streams::{SlotState, SlotsReport};
 use quartet_crds::{
     conditions::{Observation, Reason, Status, Type},
     sharded_database::ShardedDatabaseSpec,
@@ -14,25 +11,13 @@ use quartet_crds::{
 
 use super::{Observed, Shard, Valid};
 use crate::{
-    kube::Context,
-    members::{
-        Members,
-        observe::ask_all,
-        support::{self, Support},
-    },
-    names,
-    plan::list,
-    reconcile::Fault,
-    spec::faults::fault,
+    kube::Context, members::observe::ask_all, names, plan::list, reconcile::Fault, spec::faults::fault,
 };
 
-/// The first [level](quartet_client::about::About::level) that knows the field.
-const LEVEL: u32 = 5;
 const FEEDBACK: &str = "hot_standby_feedback";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Streams {
-    pub(super) support: Support,
     /// For each shard that serves, the reports by ordinal.
     pub(super) reports: Vec<BTreeMap<u16, SlotsReport>>,
 }
@@ -48,18 +33,11 @@ pub(super) async fn observe(ctx: &Context, spec: &ShardedDatabaseSpec, seen: &Ob
         return Streams::default();
     }
 
-    let mut all: Vec<&Members> = vec![&seen.routers.members];
     let mut asked = Vec::new();
     for shard in &seen.shards {
-        all.push(&shard.members);
         asked.push(ask_all(ctx, &shard.members, |member| async move { member.slots().await }));
     }
-    let (about, answers) = future::join(support::ask(ctx, &all), future::join_all(asked)).await;
-
-    let known = |answers: BTreeMap<u16, Option<SlotsReport>>| {
-        answers.into_iter().filter_map(|(ordinal, report)| Some((ordinal, report?))).collect()
-    };
-    Streams { support: Support::of(LEVEL, &all, &about), reports: answers.into_iter().map(known).collect() }
+    Streams { reports: future::join_all(asked).await }
 }
 
 /// PostgreSQL copies no slot without this feedback.
@@ -72,16 +50,6 @@ pub(super) fn fault_of_parameters(spec: &ShardedDatabaseSpec) -> Option<Fault> {
     let message = "must be on while replication.keepChangeStreams is true; remove the parameter";
     (is_off && spec.replication.keep_change_streams)
         .then(|| fault(format!("spec.parameters.{FEEDBACK}"), Reason::SpecInvalid, message))
-}
-
-/// Whether the members get the field. An older router would not record what they report.
-pub(super) fn is_on(valid: &Valid, seen: &Observed) -> bool {
-    let live = seen.own_secrets.get(&names::passwords(&valid.parent.name));
-    let file = live.and_then(|secret| secret.data.as_ref()?.get(additions::FILE));
-    let last = file.and_then(|file| Additions::parse(&String::from_utf8_lossy(&file.0)).ok());
-
-    let was_on = last.is_some_and(|last| last.keeps_change_streams());
-    valid.spec.replication.keep_change_streams && seen.streams.support.allows(was_on)
 }
 
 /// Whether the primary of this serving shard asks a planned switchover to wait. None if it has not answered.

@@ -2,7 +2,7 @@
 
 use quartet_client::{
     additions::Additions,
-    rights::{self, ExtraRights, UserAccess, UserRights},
+    rights::{self, ExtraRights, UserAccess},
 };
 use quartet_crds::{
     common::Access,
@@ -12,7 +12,7 @@ use quartet_crds::{
 
 use crate::{reconcile::Fault, spec::faults::fault};
 
-/// Only these users are in the members' settings. Older members would take all others for owners, too.
+/// Only these users are in the members' settings. Members would take all others for owners, too.
 pub(super) fn owners(spec: &ShardedDatabaseSpec) -> impl Iterator<Item = &User> {
     spec.users.iter().filter(|user| user.access.is_owner())
 }
@@ -34,21 +34,18 @@ pub(super) fn fault_of_owners(spec: &ShardedDatabaseSpec) -> Option<Fault> {
     Some(fault(field, Reason::SpecInvalid, message))
 }
 
-/// The contents of the two files that describe all other users, and extra rights. The additions have nothing else yet.
-pub(super) fn rights(spec: &ShardedDatabaseSpec) -> (UserRights, Additions) {
-    let of_user = |user: &User| {
+/// Additions that describe all other users, and extra rights. They have nothing else yet.
+pub(super) fn rights(spec: &ShardedDatabaseSpec) -> Additions {
+    let mut additions = Additions::default();
+    for user in &spec.users {
         let access = match user.access {
             Access::Owner => rights::Access::Owner,
             Access::ReadWrite => rights::Access::ReadWrite,
             Access::ReadOnly => rights::Access::ReadOnly,
             Access::Granted => rights::Access::Granted,
         };
-        (user.name.clone(), UserAccess::new(&user.database, access, user.replication))
-    };
-
-    let (released, mut additions) = rights::split(spec.users.iter().map(of_user));
-    for user in &spec.users {
+        additions.add_user(&user.name, UserAccess::new(&user.database, access, user.replication));
         additions.add_extra_rights(&user.name, extra_rights(user));
     }
-    (released, additions)
+    additions
 }

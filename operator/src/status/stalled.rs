@@ -8,9 +8,10 @@ use quartet_crds::conditions::{Observation, Reason, Status, Type};
 use super::Conditions;
 
 /// Reasons of `Ready` that last until somebody acts, beside those of a refused spec.
-const LASTING: [Reason; 9] = [
+const LASTING: [Reason; 10] = [
     Reason::DataLost,
     Reason::ForeignMember,
+    Reason::ImageTooOld,
     Reason::ImportBlocked,
     Reason::MemberBlocked,
     Reason::MoveBlocked,

@@ -3,7 +3,7 @@
 pub(crate) const KEEP_DATA: &str = "Before you delete a claim or the resource, keep the data: set \
     persistentVolumeReclaimPolicy of the PersistentVolumes to Retain.";
 
-/// The members of a GaleraCluster give this advice only as text, in all released versions.
+/// The members of a GaleraCluster give this advice only as text.
 const MEMBER_ADVICE: [&str; 2] =
     ["delete this member's volume claim", "delete this resource and its volumes"];
 

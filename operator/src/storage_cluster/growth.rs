@@ -60,7 +60,7 @@ fn initial_copies(report: &StorageReport, wanted: u16) -> u16 {
     if shortfall(report, wanted / 2 + 1) == 0 { wanted } else { 1 }
 }
 
-/// This also counts what uploads have left queued. Older versions can prove the end in no other way.
+/// This also counts what uploads have left queued.
 fn missing(report: &StorageReport, wanted: u16) -> u64 {
     let short_files = report.under_replicated.saturating_sub(report.lost);
     shortfall(report, wanted).max(short_files).max(report.rebalancing.into())

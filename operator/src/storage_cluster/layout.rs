@@ -3,20 +3,20 @@
 //! `raft` removes members as soon as fewer are desired. So those that may still hold copies stay desired, and are repaired
 //! and restarted like all others.
 
-use quartet_client::storage::admin::{Arrange, StorageReport, THREE_OF_FOUR_LEVEL, VOTERS_MAX};
+use quartet_client::storage::admin::{Arrange, StorageReport, VOTERS_MAX};
 use quartet_crds::raft::OperationKind;
 
 use super::{Call, Observed};
 use crate::raft::{ClusterView, Desired};
 
-/// The leader and its report. None without a quorum, and from versions that cannot move copies.
+/// The leader and its report. None without a quorum.
 pub(super) fn report<'a>(view: &ClusterView<'a>) -> Option<(u16, &'a StorageReport)> {
     let (leader, _) = view.groups.first()?.leader?;
     Some((leader, view.serving(leader)?.storage.as_ref()?))
 }
 
 /// The members that are needed now. `spec`: a view with the members of the spec. None is removed during its `hold`.
-pub(super) fn needed(spec: &ClusterView<'_>, seen: &Observed) -> Desired {
+pub(super) fn needed(spec: &ClusterView<'_>) -> Desired {
     let wanted = spec.desired.members;
     let report = report(spec).map(|(_, report)| report).filter(|report| report.upgraded);
     let now = spec.groups.first().and_then(|group| group.configuration);
@@ -27,21 +27,13 @@ pub(super) fn needed(spec: &ClusterView<'_>, seen: &Observed) -> Desired {
     });
     let members = if is_emptied && spec.hold.is_none() { wanted } else { wanted.max(voters).max(learners) };
 
-    // A member of an earlier version is ready only if it votes.
+    // In volumes of 0.1.0, all members vote. They keep their votes until the log has reached the level with learners.
     let voters = match report {
-        _ if members == 4 && !fourth_must_vote(spec, seen, voters) => 3,
+        _ if members == 4 => 3,
         Some(_) => VOTERS_MAX,
         None => VOTERS_MAX.max(voters),
     };
     Desired { members, voters: voters.min(members), ..spec.desired.clone() }
-}
-
-/// The fourth of four members votes while any of them is too old. Nothing changes while that is not known.
-fn fourth_must_vote(view: &ClusterView<'_>, seen: &Observed, voters: u16) -> bool {
-    let founders = view.operation_of(OperationKind::Found).map_or(0, |(_, found)| found.members.len());
-    let has_vote = voters > 3 || founders > 3;
-
-    seen.levels.values().any(|level| *level < THREE_OF_FOUR_LEVEL) || (has_vote && seen.levels.len() < 4)
 }
 
 /// The command for the leader, if its number of members or its zones are outdated.

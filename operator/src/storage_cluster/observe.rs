@@ -33,12 +33,10 @@ pub struct Observed {
     pub zones: BTreeMap<u16, String>,
     /// The warnings of the members, by ordinal.
     pub warnings: BTreeMap<u16, Warnings>,
-    /// The answers of the members in `status.refill`. None from older versions.
-    pub refills: BTreeMap<u16, Option<Refill>>,
+    /// The answers of the members in `status.refill`.
+    pub refills: BTreeMap<u16, Refill>,
     /// The number of copies that the files have reached. The leader is asked only while they get more.
     pub reached_copies: Option<u64>,
-    /// The levels of the members' versions, if there are four pods.
-    pub levels: BTreeMap<u16, u32>,
 }
 
 pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Observed, Failure> {
@@ -58,7 +56,6 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     let warnings = warnings(ctx, &cluster).await;
     let refills = Box::pin(refills(ctx, obj, &cluster)).await;
     let reached_copies = Box::pin(reached_copies(ctx, obj, &cluster)).await;
-    let levels = Box::pin(levels(ctx, &cluster)).await;
     Ok(Observed {
         cluster,
         own_secrets,
@@ -68,15 +65,10 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
         warnings,
         refills,
         reached_copies,
-        levels,
     })
 }
 
-async fn refills(
-    ctx: &Context,
-    obj: &StorageCluster,
-    cluster: &raft::Observed,
-) -> BTreeMap<u16, Option<Refill>> {
+async fn refills(ctx: &Context, obj: &StorageCluster, cluster: &raft::Observed) -> BTreeMap<u16, Refill> {
     let Some(refill) = obj.status.as_ref().and_then(|status| status.refill.as_ref()) else {
         return BTreeMap::new();
     };
@@ -84,45 +76,19 @@ async fn refills(
     let refills = |ordinal: u16| {
         cluster.members.pods.get(&ordinal).is_some_and(|pod| refill.members.contains(&pod.name_any()))
     };
-    let ask = |member: MemberClient| async move {
-        match member.refill().await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
-            answer => answer.map(Some),
-        }
-    };
-    ask_some(ctx, cluster, refills, ask).await
+    ask_some(ctx, cluster, refills, |member| async move { member.refill().await }).await
 }
 
 async fn reached_copies(ctx: &Context, obj: &StorageCluster, cluster: &raft::Observed) -> Option<u64> {
     obj.status.as_ref()?.refill.as_ref()?.growing_to?;
 
     let leads = |ordinal: u16| cluster.report(ordinal).is_some_and(|report| report.storage.is_some());
-    let ask = |member: MemberClient| async move {
-        match member.growth().await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
-            answer => answer.map(|growth| growth.reached_copies),
-        }
-    };
+    let ask = |member: MemberClient| async move { Ok(member.growth().await?.reached_copies) };
     ask_some(ctx, cluster, leads, ask).await.into_values().min()?
 }
 
-async fn levels(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, u32> {
-    if cluster.members.pods.len() != 4 {
-        return BTreeMap::new();
-    }
-
-    let ask = |member: MemberClient| async move { member.about().await.map(|about| about.level) };
-    ask_some(ctx, cluster, |_| true, ask).await
-}
-
 async fn warnings(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, Warnings> {
-    let ask = |member: MemberClient| async move {
-        match member.storage_warnings().await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(Warnings::default()),
-            answer => answer,
-        }
-    };
-    ask_some(ctx, cluster, |_| true, ask).await
+    ask_some(ctx, cluster, |_| true, |member| async move { member.storage_warnings().await }).await
 }
 
 /// Does not wait a second time for a member that has not answered.

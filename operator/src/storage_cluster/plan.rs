@@ -36,7 +36,7 @@ pub(super) fn next(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs:
     let refill = Refill::next(obj, growth, &spec, seen);
     spec.hold = refill.as_ref().and_then(Refill::hold);
 
-    let mut desired = layout::needed(&spec, seen);
+    let mut desired = layout::needed(&spec);
     desired.egress.extend(valid.mysql.as_ref().map(|mysql| mysql.egress(seen)));
     let view =
         ClusterView { hold: spec.hold, ..ClusterView::new(&desired, recorded(obj), &seen.cluster, inputs) };
@@ -81,10 +81,7 @@ fn emptying(wanted: u16, view: &ClusterView<'_>) -> String {
             let copies = counted(report.holders.range(wanted..).map(|(_, copies)| copies).sum());
             format!("{what}: moving their copies to the other members. Copies to go: {copies}.")
         }
-        None => format!(
-            "{what}: waiting for the leader to report their copies. If this lasts, check spec.image: all members need \
-             a version that can move copies."
-        ),
+        None => format!("{what}: waiting for the leader to report their copies."),
     }
 }
 

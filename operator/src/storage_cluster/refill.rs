@@ -202,18 +202,8 @@ fn is_back(view: &ClusterView<'_>, ordinal: u16) -> bool {
 /// The copies that a member still has to fetch, if that is known.
 fn missing(view: &ClusterView<'_>, seen: &Observed, ordinal: u16) -> Option<u64> {
     let member = view.serving(ordinal)?;
-    if let Some(refill) = seen.refills.get(&ordinal)? {
-        return refill.missing.filter(|_| refill.incarnation == member.incarnation);
-    }
-
-    // Older versions count only for the whole cluster. A member is ready only after its copies are queued.
-    if !is_back(view, ordinal) {
-        return None;
-    }
-    match layout::report(view) {
-        Some((_, report)) => Some(report.under_replicated.saturating_sub(report.lost)),
-        None => member.hold.is_none().then_some(0),
-    }
+    let refill = seen.refills.get(&ordinal)?;
+    refill.missing.filter(|_| refill.incarnation == member.incarnation)
 }
 
 /// Only a new minimum is progress.

@@ -34,7 +34,7 @@ pub(super) fn status(
         before.copies = copies.map(i32::from);
         refill = Refill::next(obj, growth, &spec, seen);
         spec.hold = refill.as_ref().and_then(Refill::hold);
-        needed = Some(layout::needed(&spec, seen));
+        needed = Some(layout::needed(&spec));
         before.refill = refill.as_ref().map(|refill| refill.status.clone());
     }
 
@@ -125,7 +125,7 @@ fn fully_replicated(valid: &Valid, view: &ClusterView<'_>, report: Option<&Stora
         return is_not(reason, message);
     }
     let Some(report) = report.filter(|report| report.upgraded) else {
-        let message = "There is no leader, or a member's version does not report copies.";
+        let message = "There is no leader, or it does not report the copies yet.";
         return Observation::new(Type::FullyReplicated, Status::Unknown, Reason::CopiesUnknown, message);
     };
     if report.lost > 0 {

@@ -41,12 +41,10 @@ fn members_get_the_settings_of_the_spec() {
     let settings = cluster().valid().members.settings;
     let durations = ["QUARTET_RECOVERY_INTERVAL", "QUARTET_SCRUB_INTERVAL", "QUARTET_S3_UPLOAD_EXPIRY"];
     assert_eq!(durations.map(|name| settings[name].as_str()), ["30s", "7d", "7d"]);
-    assert!(
-        !settings.contains_key("QUARTET_MYSQL_URL_FILE") && !settings.contains_key("QUARTET_REPLACE_AFTER")
-    );
+    assert!(!settings.contains_key("QUARTET_MYSQL_URL_FILE"));
 
     let replacing = cluster().with_spec(|spec| spec.recovery.replace_after = Some(Duration::new("1h")));
-    assert_eq!(replacing.valid().members.settings["QUARTET_REPLACE_AFTER"], "1h");
+    assert_eq!(replacing.valid().additions.replace_after_seconds, Some(3600));
 }
 
 #[test]

@@ -99,7 +99,8 @@ pub(super) fn restore(obj: &StorageCluster, inputs: &Inputs) -> Option<Valid> {
     };
 
     let mut additions = Additions::default();
-    additions.set_replace_after(spec.recovery.replace_after.as_ref().and_then(Duration::length));
+    let replace_after = spec.recovery.replace_after.as_ref().and_then(Duration::length);
+    additions.replace_after_seconds = replace_after.map(|time| time.as_secs());
     Some(Valid { members, copies, additions, s3: spec.s3.clone(), mysql, console })
 }
 
@@ -123,9 +124,6 @@ fn settings(
         ("QUARTET_S3_SETTINGS", file(S3_SETTINGS)),
         ("QUARTET_S3_UPLOAD_EXPIRY", spec.s3.upload_expiry.to_string()),
     ]);
-    // For members of 0.5.0, which read no additions.
-    settings
-        .extend(recovery.replace_after.as_ref().map(|after| ("QUARTET_REPLACE_AFTER", after.to_string())));
     settings.extend(mysql.then(|| ("QUARTET_MYSQL_URL_FILE", file(MYSQL_URL))));
     settings
 }

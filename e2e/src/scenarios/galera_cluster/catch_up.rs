@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
-use quartet_client::galera::TRANSFER_PORTS;
+use quartet_client::galera::ROTATED_PORTS;
 use serde_json::json;
 
 use super::bad_volumes::pause_during_sst;
@@ -139,7 +139,7 @@ async fn lose(test: &LoadedCluster, lost: Lost, bytes: u64) -> Result<()> {
     let (cluster, joiner) = (&test.cluster, MEMBERS - 1);
     let to = cluster.target(joiner).await?;
     let donors = [cluster.target(0).await?, cluster.target(1).await?];
-    let ports = format!("{}:{}", TRANSFER_PORTS.start(), TRANSFER_PORTS.end());
+    let ports = format!("{}:{}", ROTATED_PORTS.start(), ROTATED_PORTS.end());
     let streams = donors.each_ref().map(|from| Stream { from, to: &to, ports: &ports });
     let held = [streams[0].hold_after(bytes).await?, streams[1].hold_after(bytes).await?];
     test.cluster.volume(joiner).await?.wipe_in_use(&to).await?;

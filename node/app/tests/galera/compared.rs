@@ -171,7 +171,7 @@ async fn reported(cluster: &Cluster, before: &BTreeSet<String>, after: &BTreeSet
     let metrics = format!("http://{}:{CHECK_PORT}/metrics", cluster.addresses[1]);
     let unverified = format!("\ngalera_tables_unverified {}\n", after.len());
     let done = within(WAIT_TIMEOUT, async || {
-        found = manager.full_report().await.ok()?.differing_tables.into_iter().collect();
+        found = manager.report().await.ok()?.differing_tables.into_iter().collect();
         assert!(found.is_subset(&(before | after)), "{found:?} is reported, but only {after:?} differ");
         let text = http.get(&metrics).send().await.ok()?.text().await.ok()?;
         (found == *after && text.contains(&unverified)).then_some(())

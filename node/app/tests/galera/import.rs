@@ -190,7 +190,7 @@ impl Import {
     }
 
     async fn differences(&self) -> Vec<Difference> {
-        let report = self.cluster.admin(0).import_report().await.unwrap();
+        let report = self.cluster.admin(0).import().await.unwrap();
         report.and_then(|report| report.differences).unwrap_or_default()
     }
 

@@ -108,7 +108,7 @@ async fn backups_of_an_idle_and_a_busy_member_are_verified_and_restored() {
         OptionFuture::from(load.as_mut().map(Load::stop)).await;
 
         let verified = finally("the backup is verified", async || {
-            admin.checked_backups(None).await.ok()?.checks.verified.contains_key(&name).then_some(())
+            admin.backups().await.ok()?.checks.verified.contains_key(&name).then_some(())
         });
         bucket.measure_download(verified).await.print("verification", QUARTET);
 

@@ -188,8 +188,7 @@ async fn differ(cluster: &Cluster, tables: &[&str]) {
     let reported = async || {
         let mut found = BTreeSet::new();
         for member in 1..3 {
-            found
-                .extend(ManagerClient::new(cluster.admin(member)).full_report().await.ok()?.differing_tables);
+            found.extend(ManagerClient::new(cluster.admin(member)).report().await.ok()?.differing_tables);
         }
         found.iter().eq(tables).then_some(())
     };

@@ -74,7 +74,7 @@ async fn use_mixed_case(cluster: &Cluster) {
     let differ = "SET wsrep_on = OFF; DELETE FROM shop.kept; SET wsrep_on = ON; ALTER TABLE Shop.KEPT FORCE";
     second.query_drop(differ).await.unwrap();
     let manager = ManagerClient::new(cluster.admin(1));
-    let is_found = async || manager.whole_report().await.ok()?.full.differing_tables.pop();
+    let is_found = async || manager.report().await.ok()?.differing_tables.pop();
     assert_eq!(within(3 * WAIT_TIMEOUT, is_found).await.as_deref(), Some("shop.kept"));
 }
 

@@ -55,5 +55,5 @@ async fn a_member_starts_only_with_settings_for_its_pod_and_its_volume() {
     set(EXPECTED_RESTORE_FILE, "first");
     process.start();
     let about = until("the member answers", async || member.about().await.ok()).await;
-    assert_eq!((about.restored.as_deref(), about.level > 0), (Some(record), true));
+    assert_eq!((about.restored.as_deref(), about.level), (Some(record), quartet_replica::wire::VERSION));
 }

@@ -233,8 +233,7 @@ async fn a_backup_is_verified_under_a_bucket_lock() {
     }
 
     let name = start_backup(&members.admin(0), &target).await;
-    let verified =
-        async || members.admin(0).checked_backups(Some(true)).await.ok()?.checks.verified.remove(&name);
+    let verified = async || members.admin(0).checked_backups(true).await.ok()?.checks.verified.remove(&name);
     until("the backup is verified", verified).await;
     assert!(remote.proxy.count(&["PUT", "/verifying/"]) > 1, "no bookmark had to be replaced");
 }
@@ -266,8 +265,7 @@ async fn a_verification_resumes_and_a_restore_downloads_once_and_disables_lifecy
     until("all blocks are read", async || (remote.proxy.count(&["/verified"]) > 0).then_some(())).await;
     old.start_member(0);
     remote.proxy.rules().always = None;
-    let verified =
-        async || old.admin(0).checked_backups(Some(true)).await.ok()?.checks.verified.remove(&name);
+    let verified = async || old.admin(0).checked_backups(true).await.ok()?.checks.verified.remove(&name);
     until("the backup is verified", verified).await;
     let before = downloads();
     assert!((BLOCKS..BLOCKS + 100).contains(&before), "{before} downloads");

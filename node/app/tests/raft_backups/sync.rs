@@ -1,5 +1,6 @@
 //! SyncCluster: messages come back, and no number is given twice.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use quartet_backup::{Restore, Target};
 use quartet_client::lock::{Acquire, Mode, Renew};
 use quartet_client::queue::{Consume, Publish, Settle};
 use quartet_client::{ClientError, SyncClient};
+use quartet_test_support::installed::run;
 use quartet_test_support::{Cluster, Founder, random, sized, until};
 use tokio::task::JoinSet;
 
@@ -202,6 +204,33 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn small_and_large_lists_are_restored_in_their_order() {
+    let redis = |cluster: &Cluster, command: &str| {
+        run(Command::new("redis-cli").args(["-p", &cluster.redis[0].to_string()]).args(command.split(' ')))
+    };
+    let old = launch(&["sync"], 1, Founder::Peers, None);
+    let remote = Remote::start("synccluster").await;
+    let target = remote.target("old");
+    set_target(old.folder(), &target);
+    old.all_ready().await;
+
+    let numbers: Vec<_> = (0..5000).map(|number| number.to_string()).collect();
+    redis(&old, &format!("RPUSH large {}", numbers.join(" ")));
+    for command in ["LPUSH large first", "LMOVE large small RIGHT LEFT", "LPUSH small a", "EXPIRE small 3600"]
+    {
+        redis(&old, command);
+    }
+    let restore = remote.restore(&back_up(&old.admin(0), &target).await.unwrap());
+
+    let new = launch(&["sync"], 1, Founder::Peers, Some(&restore));
+    choose_backup(&new, &restore).await;
+    new.all_ready().await;
+    assert_eq!(redis(&new, "LRANGE large 0 -1"), format!("first\n{}\n", numbers[..4999].join("\n")));
+    assert_eq!(redis(&new, "RPUSH small b"), "3\n");
+    assert_eq!(redis(&new, "LRANGE small 0 -1"), "a\n4999\nb\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
     let old = launch(ROLE, 1, Founder::Peers, None);
     let remote = Remote::start("synccluster").await;
@@ -276,8 +305,8 @@ async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
 
     // A member that does not check makes no request, and a new checker reads no data again.
     remote.proxy.rules().requests.clear();
-    assert_eq!(run.member.checked_backups(Some(false)).await.unwrap().report.catalog, None);
-    run.member.checked_backups(Some(true)).await.unwrap();
+    assert_eq!(run.member.checked_backups(false).await.unwrap().catalog, None);
+    run.member.checked_backups(true).await.unwrap();
     let checks = checked(&run.member).await.checks;
     assert_eq!((checks.verified.len(), checks.damaged.len()), (2, 1));
     // Two for each backup, the cause of the damage, and up to three for the names.

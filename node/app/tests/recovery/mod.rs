@@ -124,7 +124,7 @@ pub(crate) async fn back_up(member: &MemberClient, target: &Target) -> String {
 
 pub(crate) async fn verified(member: &MemberClient) {
     finally("the backup is verified", async || {
-        member.checked_backups(None).await.ok().filter(|report| !report.checks.verified.is_empty())
+        member.backups().await.ok().filter(|report| !report.checks.verified.is_empty())
     })
     .await;
 }

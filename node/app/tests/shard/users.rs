@@ -1,8 +1,8 @@
 //! Access levels, through random changes of the spec and after a restore.
 
-use quartet_client::additions;
-use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
-use quartet_client::rights::{self, Access, ExtraRights, UserAccess};
+use quartet_client::additions::{self, Additions};
+use quartet_client::rights::Access::{self, Owner, ReadOnly, ReadWrite};
+use quartet_client::rights::{ExtraRights, UserAccess};
 use quartet_test_support::{random, sized, until, until_true};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
@@ -14,7 +14,7 @@ const USERS: [&str; 3] = ["app", "second-user", "cdc"];
 pub(super) const TABLES: &str = "CREATE TABLE data (id bigserial PRIMARY KEY, n int); \
     CREATE SCHEMA other; CREATE TABLE other.notes (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY); CREATE VIEW other.seen AS TABLE other.notes";
 /// Statements, each with the levels that may run it.
-const STATEMENTS: [(&str, &[Level]); 15] = [
+const STATEMENTS: [(&str, &[Access]); 15] = [
     ("SELECT count(*) FROM data a JOIN data b ON a.n = b.id, other.seen", &[Owner, ReadWrite, ReadOnly]),
     ("SELECT last_value FROM data_id_seq", &[Owner, ReadWrite, ReadOnly]),
     ("INSERT INTO data (n) VALUES (1), (2), (3)", &[Owner, ReadWrite]),
@@ -41,8 +41,8 @@ pub(super) fn edit(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Value
     std::fs::rename(file.with_extension("new"), file).unwrap();
 }
 
-pub(super) fn set_levels(cluster: &Cluster, levels: [impl Into<Access>; 3]) {
-    let users: Vec<_> = USERS.into_iter().zip(levels.map(Into::into)).collect();
+pub(super) fn set_levels(cluster: &Cluster, levels: [Access; 3]) {
+    let users: Vec<_> = USERS.into_iter().zip(levels).collect();
     set_users(cluster, &users);
 }
 
@@ -59,10 +59,9 @@ pub(super) fn set_rights(cluster: &Cluster, users: &[(&str, Access, ExtraRights)
         std::fs::rename(password.with_extension("new"), password).unwrap();
     }
 
-    let all =
-        users.iter().map(|&(name, level, _)| (name.to_owned(), UserAccess::new("app", level, name == "cdc")));
-    let (released, mut added) = rights::split(all);
-    for (name, _, extra) in users {
+    let mut added = Additions::default();
+    for (name, level, extra) in users {
+        added.add_user(name, UserAccess::new("app", *level, *name == "cdc"));
         added.add_extra_rights(name, extra.clone());
     }
     edit(cluster, &format!("passwords/{}", additions::FILE), |all| {
@@ -70,9 +69,8 @@ pub(super) fn set_rights(cluster: &Cluster, users: &[(&str, Access, ExtraRights)
             all[field] = json!(added)[field].take();
         }
     });
-    edit(cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
 
-    let owners = || users.iter().filter(|(_, level, _)| *level == Access::Owner);
+    let owners = || users.iter().filter(|(_, level, _)| *level == Owner);
     edit(cluster, "sharding.json", |settings| settings["users"] = owners().map(|(name, ..)| *name).collect());
     for shard in 0..cluster.shards.len() {
         let entries = owners().flat_map(|(name, _, extra)| {
@@ -90,7 +88,7 @@ pub(super) async fn session(cluster: &Cluster, user: &str) -> Client {
 }
 
 /// Rights may take a moment to arrive, but a new session never has more than its level.
-pub(super) async fn check_levels(cluster: &Cluster, levels: [Level; 3]) {
+pub(super) async fn check_levels(cluster: &Cluster, levels: [Access; 3]) {
     for (user, level) in USERS.into_iter().zip(levels) {
         until_true(&format!("{user} is {level:?}"), async || {
             let (session, mut fits) = (session(cluster, user).await, true);

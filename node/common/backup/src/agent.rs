@@ -8,7 +8,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
 use quartet_client::backup::holes::Holes;
-use quartet_client::backup::{CheckedReport, Checks, Ended, PATH, Report, RestoreReport, Start, parse_name};
+use quartet_client::backup::{Ended, PATH, Report, RestoreReport, Start, parse_name};
 use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
@@ -87,12 +87,12 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
     })
 }
 
-async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<CheckedReport> {
+async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<Report> {
     let archive = agent.source.archive();
     let mut known = agent.known();
     let mut report =
         Report { running: known.running.clone(), ended: known.ended.clone(), archive, ..Report::default() };
-    let (target, mut checks) = (agent.backups.target(), Checks::default());
+    let target = agent.backups.target();
     report.revision = target.as_ref().map(|target| target.revision.clone());
     let target = target.filter(|_| role.checks != Some(false) || known.running.is_some());
     match target.map(|target| agent.checker(&mut known, target)) {
@@ -102,7 +102,7 @@ async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<Ch
             if role.checks == Some(true) && !std::mem::replace(&mut board.is_chosen, true) {
                 board.ask();
             }
-            (report.catalog, checks) = (board.catalog.clone(), board.checks.clone());
+            (report.catalog, report.checks) = (board.catalog.clone(), board.checks.clone());
             report.error = board.error.clone().or_else(|| agent.backups.retry());
         }),
     }
@@ -120,7 +120,7 @@ async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<Ch
         answer.error = answer.error.or_else(|| agent.backups.retry());
         report.restore = Some(answer);
     }
-    Json(CheckedReport { report, checks })
+    Json(report)
 }
 
 async fn start(State(agent): State<Agent>, body: Body) -> Result<(), Refusal> {

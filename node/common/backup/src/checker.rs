@@ -229,7 +229,7 @@ impl Checker {
             board.catalog = Some(Catalog { listed_at, backups });
             board.checks.verified = good.iter().filter_map(verified).collect();
             board.checks.damaged = entries.iter().filter_map(damage).take(DAMAGES_REPORTED_MAX).collect();
-            board.checks.set_bases(entries.iter().filter_map(base).collect());
+            board.checks.bases = entries.iter().filter_map(base).collect();
         });
     }
 }

@@ -70,7 +70,7 @@ impl Backups {
 
     /// The time between full backups. None if all are full.
     pub fn full_every(&self) -> Option<Duration> {
-        self.files.borrow().additions.full_every()
+        self.files.borrow().additions.full_every_seconds.map(Duration::from_secs)
     }
 
     /// While there is one, the member must not create an empty cluster.
@@ -180,8 +180,8 @@ impl Backups {
         let ExtendedTarget { target, options } = files.backup.as_ref()?;
         let keep_for = options.keep_for_seconds.map(Duration::from_secs);
         let retention = Retention::new(target.keep, keep_for, jiff::Timestamp::now());
-        let retention = retention.differential(files.additions.full_every().is_some());
-        Some(retention.scheduled(files.additions.history_schedule()))
+        let retention = retention.differential(files.additions.full_every_seconds.is_some());
+        Some(retention.scheduled(files.additions.history_schedule.as_deref()))
     }
 
     fn connect(&self, s3: &Bucket, style: RequestStyle, followed: Option<Followed>) -> Result<Folder, Error> {

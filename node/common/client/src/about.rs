@@ -15,47 +15,34 @@ pub const RESTORED_FILE: &str = "restored.json";
 /// In the members' Secret: the ID of a restore. A member starts only if that restore has filled its volume.
 pub const EXPECTED_RESTORE_FILE: &str = "expected-restore";
 
+/// The oldest [`About::level`] that can run beside the members of this release. It is `wire::OLDEST` of `quartet-replica`.
+pub const OLDEST_LEVEL: u16 = 10;
+/// Remove after 0.8: members of 0.7.0 have the protocol version 10, but report this number.
+const LEVEL_OF_0_7: u16 = 5;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct About {
-    /// Increases with each release that applies more fields of the resources. Up to version 0.2.0, it is 0.
-    pub level: u32,
+    /// The member's protocol version, which is `wire::VERSION` of `quartet-replica` for all roles.
+    pub level: u16,
     /// The volume's [`RESTORED_FILE`] when the member started.
     pub restored: Option<String>,
-}
-
-impl About {
-    pub fn new(level: u32, restored: Option<String>) -> Self {
-        Self { level, restored }
-    }
-}
-
-/// A member's answer. It can also be read as an [`About`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
-pub struct Description {
-    #[serde(flatten)]
-    pub about: About,
     /// See [`Additions::unknown`](crate::additions::Additions::unknown).
     pub unknown_settings: Vec<String>,
 }
 
-impl Description {
-    pub fn new(about: About, unknown_settings: Vec<String>) -> Self {
-        Self { about, unknown_settings }
+impl About {
+    /// Whether the member is older than the last release.
+    pub fn is_too_old(&self) -> bool {
+        self.level < OLDEST_LEVEL && self.level != LEVEL_OF_0_7
     }
 }
 
 impl MemberClient {
+    /// Members up to version 0.2.0 do not have the route, and get the level 0.
     pub async fn about(&self) -> Result<About, AdminError> {
-        Ok(self.description().await?.about)
-    }
-
-    pub async fn description(&self) -> Result<Description, AdminError> {
         match self.ask(PATH).await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(Description::default()),
+            Err(AdminError::Refused { status: 404, .. }) => Ok(About::default()),
             answer => answer,
         }
     }

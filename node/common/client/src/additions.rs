@@ -1,25 +1,24 @@
 //! The one file for all settings that are newer than version 0.3.0, for every kind.
 //!
-//! The other files of settings get no new field or value, because released members refuse them. Those members do not read
-//! this file. Later ones read what they know of it, and report the rest to the operator:
+//! The other files of settings get no new field or value, because members of the last release refuse them. Members read
+//! what they know of this file, and report the rest to the operator:
 //!
 //! - A field that a member does not know, or whose value it cannot read, keeps its default.
 //! - An [`Entry`], such as a user, is refused whole, because the unknown part may be a restriction.
 //!
-//! To add a setting, add a private field to [`Additions`] whose default is the earlier behavior, and methods for it. The
+//! To add a setting, add a field to [`Additions`] whose default is the earlier behavior. The
 //! operator writes only fields that differ from their defaults. Do not use `skip_serializing_if`: a member would report
 //! such a field as unknown.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use crate::rights::{ExtraRights, UserAccess};
+use crate::rights::{Access, ExtraRights, UserAccess};
 
 /// In the Secret with the members' passwords. It is missing while all fields have their defaults.
 /// Settings of backups are in a file of this name beside the other ones of [backups](crate::backup).
@@ -29,7 +28,7 @@ pub const FILE: &str = "additions.json";
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Additions {
-    /// The users of a ShardedDatabase that the released files cannot describe. An entry here overrides those files.
+    /// The users of a ShardedDatabase who are no plain owners. An entry here overrides the other settings.
     pub users: BTreeMap<String, Entry<UserAccess>>,
     /// What users of both databases may do besides their level. It is not a part of `users`, because a member that
     /// does not know these rights would refuse the whole user.
@@ -37,13 +36,13 @@ pub struct Additions {
     /// `import.accept`.
     pub import_accept: Vec<String>,
     /// A StorageCluster's `recovery.replaceAfter`. It is needed when a member is down, and then no other one restarts.
-    replace_after_seconds: Option<u64>,
+    pub replace_after_seconds: Option<u64>,
     /// A ShardedDatabase's `backup.fullEvery`.
-    full_every_seconds: Option<u64>,
+    pub full_every_seconds: Option<u64>,
     /// Retention keeps the first backup after each of the last times of this [schedule](crate::backup::schedule).
-    history_schedule: Option<String>,
+    pub history_schedule: Option<String>,
     /// A ShardedDatabase's `replication.keepChangeStreams`.
-    keep_change_streams: bool,
+    pub keep_change_streams: bool,
     /// The paths of what [`Self::read`] has not understood, such as `users.web.validUntil`.
     #[serde(skip)]
     pub unknown: Vec<String>,
@@ -73,6 +72,13 @@ impl Additions {
         Ok(Self { unknown, ..known })
     }
 
+    /// Records the user, unless it is a plain owner.
+    pub fn add_user(&mut self, name: &str, user: UserAccess) {
+        if user.access != Access::Owner || user.replication {
+            self.users.insert(name.to_owned(), Entry::Known(user));
+        }
+    }
+
     /// The user's extra rights. It has none if they are not understood.
     pub fn extra_rights_of(&self, user: &str) -> ExtraRights {
         self.extra_rights.get(user).and_then(Entry::known).cloned().unwrap_or_default()
@@ -91,38 +97,6 @@ impl Additions {
         if rights != ExtraRights::default() {
             self.extra_rights.insert(user.to_owned(), Entry::Known(rights));
         }
-    }
-
-    pub fn replace_after(&self) -> Option<Duration> {
-        self.replace_after_seconds.map(Duration::from_secs)
-    }
-
-    pub fn set_replace_after(&mut self, time: Option<Duration>) {
-        self.replace_after_seconds = time.map(|time| time.as_secs());
-    }
-
-    pub fn full_every(&self) -> Option<Duration> {
-        self.full_every_seconds.map(Duration::from_secs)
-    }
-
-    pub fn set_full_every(&mut self, period: Option<Duration>) {
-        self.full_every_seconds = period.map(|period| period.as_secs());
-    }
-
-    pub fn history_schedule(&self) -> Option<&str> {
-        self.history_schedule.as_deref()
-    }
-
-    pub fn set_history_schedule(&mut self, schedule: Option<String>) {
-        self.history_schedule = schedule;
-    }
-
-    pub fn keeps_change_streams(&self) -> bool {
-        self.keep_change_streams
-    }
-
-    pub fn set_keeps_change_streams(&mut self, is_on: bool) {
-        self.keep_change_streams = is_on;
     }
 
     /// The content of the [`FILE`]. None if there must be no file.

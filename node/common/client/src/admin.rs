@@ -46,7 +46,7 @@ pub struct MemberReport {
     pub groups: Vec<GroupReport>,
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
-    /// The member is draining because of [`Drain`], or shutting down. Older versions do not report it.
+    /// The member is draining because of [`Drain`], or shutting down.
     #[serde(default)]
     pub draining: bool,
     /// There was no request from clients for a while.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{AdminError, MemberClient};
 use holes::Holes;
 
-/// Contains a [`Target`].
+/// Contains a [`Target`]. People write it by hand. The operator writes [`options::FILE`] instead.
 pub const BACKUP_FILE: &str = "backup.json";
 /// Contains a [`Restore`].
 pub const RESTORE_FILE: &str = "restore.json";
@@ -117,14 +117,6 @@ pub struct Report {
     pub archive: Archive,
     pub holes: Holes,
     pub restore: Option<RestoreReport>,
-}
-
-/// The whole answer of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckedReport {
-    #[serde(flatten)]
-    pub report: Report,
-    #[serde(default)]
     pub checks: Checks,
 }
 
@@ -143,17 +135,13 @@ pub struct Checks {
     pub is_busy: bool,
     /// The base of each differential backup, also of a damaged one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    bases: BTreeMap<String, String>,
+    pub bases: BTreeMap<String, String>,
 }
 
 impl Checks {
     /// The full backup that this differential backup needs.
     pub fn base_of(&self, backup: &str) -> Option<&str> {
         self.bases.get(backup).map(String::as_str)
-    }
-
-    pub fn set_bases(&mut self, bases: BTreeMap<String, String>) {
-        self.bases = bases;
     }
 }
 
@@ -230,15 +218,10 @@ impl MemberClient {
         self.ask(PATH).await
     }
 
-    /// `checks`: whether this is the one member that lists, verifies and removes backups from now on. With None it lists
-    /// them, and does the rest only after a backup of its own.
-    pub async fn checked_backups(&self, checks: Option<bool>) -> Result<CheckedReport, AdminError> {
-        let path = match checks {
-            None => PATH,
-            Some(true) => "/v1/backups?checks=true",
-            Some(false) => "/v1/backups?checks=false",
-        };
-        self.ask(path).await
+    /// Also says whether this is the one member that lists, verifies and removes backups from now on. A member that was
+    /// never told lists them, and does the rest only after a backup of its own.
+    pub async fn checked_backups(&self, is_checker: bool) -> Result<Report, AdminError> {
+        self.ask(if is_checker { "/v1/backups?checks=true" } else { "/v1/backups?checks=false" }).await
     }
 
     pub async fn start_backup(&self, start: &Start) -> Result<(), AdminError> {

@@ -36,7 +36,7 @@ pub const REACHABILITY_PATH: &str = "/v1/reachability";
 pub enum ConsoleSession {
     Ordinary,
     /// With `reads.from: replica`, it runs `quartet.activity` on the replica of each shard that has this position among
-    /// the running ones, whatever its lag. Older routers use the primaries.
+    /// the running ones, whatever its lag.
     AtReplica(usize),
 }
 
@@ -294,7 +294,7 @@ pub struct Reachability {
 }
 
 impl MemberClient {
-    /// Asks a router whether it can serve clients. Older routers answer 404.
+    /// Asks a router whether it can serve clients.
     pub async fn reachability(&self) -> Result<Reachability, AdminError> {
         self.ask(REACHABILITY_PATH).await
     }

@@ -114,12 +114,9 @@ impl DamageRepaired {
 }
 
 impl MemberClient {
-    /// A member of version 0.6.0 or older has no findings.
+    /// A pod that only examines its volume answers 404.
     pub async fn findings(&self) -> Result<FindingsReport, AdminError> {
-        match self.ask(PATH).await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(FindingsReport::default()),
-            answer => answer,
-        }
+        self.ask(PATH).await
     }
 
     pub async fn damage_repaired(&self, command: &DamageRepaired) -> Result<(), AdminError> {

@@ -28,10 +28,8 @@ pub use self::{
 
 /// Port for probes, proxies and other managers.
 pub const CHECK_PORT: u16 = 8200;
-/// Ports for receiving a full copy (SST), of members of any version. Each start uses another one: the donor of a server that crashed
-/// continues to send for a while, and the next server must not receive that.
-pub const TRANSFER_PORTS: RangeInclusive<u16> = 4444..=4563;
-/// Those that members after version 0.4.0 take in turn.
+/// Ports for receiving a full copy (SST). Each start uses the next one: the donor of a server that crashed continues to send for a
+/// while, and the next server must not receive that. The agent of Amazon EKS keeps only 24 ports for a peer of a NetworkPolicy.
 pub const ROTATED_PORTS: RangeInclusive<u16> = 4444..=4459;
 
 /// An earlier Primary component.
@@ -166,34 +164,14 @@ pub struct MemberReport {
     /// Some tables (`database.table`) that Galera does not replicate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables_not_replicated: Vec<String>,
+    /// Some tables (`database.table`) whose rows differ from those of the previous member.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing_tables: Vec<String>,
     /// MariaDB's error, if it runs without `spec.config` because of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_refused: Option<String>,
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
-}
-
-/// A [`MemberReport`] with the further fields of the same answer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct FullReport {
-    #[serde(flatten)]
-    pub member: MemberReport,
-    /// Some tables (`database.table`) whose rows differ from those of the previous member.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub differing_tables: Vec<String>,
-}
-
-/// A member's whole answer. Members up to version 0.4.0 send only the [`FullReport`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct Report {
-    #[serde(flatten)]
-    pub full: FullReport,
-    /// It receives full copies only on the [`ROTATED_PORTS`].
-    #[serde(default)]
-    pub rotates_ports: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -251,8 +229,8 @@ pub struct PeerReport {
     /// This member can be the single writer. The one with the lowest ordinal is chosen.
     #[serde(default)]
     pub takes_writers: bool,
-    /// It can be the writer, but accepts none of the writer's clients yet. Members of 0.7.0 accept them whenever they can be the
-    /// writer.
+    /// It can be the writer, but accepts none of the writer's clients yet.
+    /// Remove after 0.8: the default, which is for members of 0.7.0. They accept these clients whenever they can be the writer.
     #[serde(default)]
     pub stands_by: bool,
     /// It gives up the role of the writer, and may still have the writer's clients. No other member takes over before that ends.

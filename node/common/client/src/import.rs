@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{AdminError, MemberClient};
 pub use differences::{Accepted, Difference};
 
-/// On the authenticated port: GET returns a [`Report`], or `null` if this member knows of none.
+/// On the authenticated port: GET returns a [`Progress`], or `null` if this member knows of none.
 pub const PATH: &str = "/v1/import";
 /// A [`Request`] as JSON, in a mounted Secret.
 pub const FILE: &str = "import.json";
@@ -84,23 +84,9 @@ pub struct Progress {
     pub lag_ms: Option<u64>,
     /// The WAL that a PostgreSQL source keeps for the import.
     pub source_wal_bytes: Option<u64>,
-}
-
-/// A member's answer. It can also be read as a [`Progress`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Report {
-    #[serde(flatten)]
-    pub progress: Progress,
     /// A result of [`Accepted::listed`]. None until this member has compared both sides: the status then keeps its list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub differences: Option<Vec<Difference>>,
-}
-
-impl Report {
-    pub fn new(progress: Progress, differences: Option<Vec<Difference>>) -> Self {
-        Self { progress, differences }
-    }
 }
 
 impl Request {
@@ -132,7 +118,7 @@ impl Source {
                 schemes.first().unwrap_or(&"")
             )
         };
-        let trimmed = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
+        let trimmed = |text: &str| quartet_input::text::unmarked(text).trim().to_owned();
         let url = reqwest::Url::parse(&trimmed(uri)).map_err(|_| wrong())?;
         let decoded = |text: &str| {
             let text = percent_encoding::percent_decode_str(text).decode_utf8().map_err(|_| wrong())?;
@@ -223,26 +209,11 @@ impl MemberClient {
     pub async fn import(&self) -> Result<Option<Progress>, AdminError> {
         self.ask(PATH).await
     }
-
-    /// Like [`Self::import`], with the differences.
-    pub async fn import_report(&self) -> Result<Option<Report>, AdminError> {
-        self.ask(PATH).await
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_report_and_a_progress_are_read_as_each_other() {
-        let progress = Progress { phase: Phase::Following, lag_ms: Some(7), ..Progress::default() };
-        let report = Report::new(progress.clone(), Some(vec![Difference::new("table", "t", "Gone.", true)]));
-
-        assert_eq!(serde_json::from_value::<Progress>(serde_json::json!(report)).unwrap(), progress);
-        let read: Report = serde_json::from_value(serde_json::json!(progress)).unwrap();
-        assert_eq!(read, Report::new(progress, None));
-    }
 
     #[test]
     fn a_pasted_uri_is_read() {

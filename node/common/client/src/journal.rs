@@ -70,11 +70,8 @@ pub struct Recreation {
 }
 
 impl MemberClient {
-    /// Empty for a member that has no journal.
+    /// A router without a vote answers 404.
     pub async fn journal(&self) -> Result<JournalReport, AdminError> {
-        match self.ask(PATH).await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(JournalReport::default()),
-            answer => answer,
-        }
+        self.ask(PATH).await
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{AdminError, MemberClient},
-    galera::{Bootstrap, Drain, FullReport, MemberReport, Report},
+    galera::{Bootstrap, Drain, MemberReport},
 };
 
 /// Client for one manager.
@@ -15,14 +15,6 @@ impl ManagerClient {
     }
 
     pub async fn report(&self) -> Result<MemberReport, AdminError> {
-        self.0.ask("/v1/member").await
-    }
-
-    pub async fn full_report(&self) -> Result<FullReport, AdminError> {
-        self.0.ask("/v1/member").await
-    }
-
-    pub async fn whole_report(&self) -> Result<Report, AdminError> {
         self.0.ask("/v1/member").await
     }
 

@@ -1,6 +1,8 @@
 //! HTTP interface of a StorageCluster: types and a client.
 
+#[doc(hidden)]
 pub mod admin;
+#[doc(hidden)]
 pub mod s3;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //!    and restored copies have the same.
 //! 3. The remembered address is used only if that answer matches, and DNS still has not answered.
 //!
-//! Members up to version 0.3.0 have no such port, so only DNS finds them. Other names are never remembered.
+//! Other names are never remembered.
 
 use std::collections::BTreeMap;
 use std::io;

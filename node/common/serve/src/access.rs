@@ -10,7 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use quartet_client::about::{self, About, Description};
+use quartet_client::about::{self, About};
 use quartet_client::additions::{self, Additions};
 use quartet_client::security::Applied;
 use quartet_security::logins::{self, Protocol};
@@ -151,11 +151,6 @@ impl OperatorPort {
         self.serve_with(router, move || security.now().revision.clone())
     }
 
-    /// Serves the operator's port for a process that accepts no commands.
-    pub fn serve_alone(self) -> Server {
-        self.serve(Router::new())
-    }
-
     /// `applied` returns the revision of the certificates that are in effect.
     pub fn serve_with(self, router: Router, applied: impl Fn() -> String + Send + Sync + 'static) -> Server {
         let Self { listener, token_file, security } = self;
@@ -168,11 +163,11 @@ impl OperatorPort {
     }
 }
 
-async fn describe() -> Json<Description> {
+async fn describe() -> Json<About> {
     let read = || ADDITIONS_FOLDER.get().map_or(Ok(Additions::default()), |folder| Additions::read(folder));
-    let unknown = match tokio::task::spawn_blocking(read).await {
+    let unknown_settings = match tokio::task::spawn_blocking(read).await {
         Ok(Ok(read)) => read.unknown,
         _ => vec![additions::FILE.to_owned()],
     };
-    Json(Description::new(ABOUT.get().cloned().unwrap_or_default(), unknown))
+    Json(About { unknown_settings, ..ABOUT.get().cloned().unwrap_or_default() })
 }

@@ -64,7 +64,6 @@ pub(super) struct Chunk {
     pub(super) checksums: BTreeSet<u64>,
     /// The last row, if more may follow.
     pub(super) last: Option<RowKey>,
-    /// None from a member of an earlier release.
     pub(super) definition: Option<Definition>,
 }
 

@@ -87,7 +87,7 @@ impl Comparison {
             let Some((address, runs)) = self.pair() else { continue };
             let start = Instant::now();
             let done = if known_runs != Some(runs) {
-                let copies = self.copies(address, runs[1]).await.map_err(|error| chain(&*error));
+                let copies = self.copies(address).await.map_err(|error| chain(&*error));
                 copies.map(|copies| {
                     progress.set_copies(copies);
                     (known_runs, list_at) = (Some(runs), start + LIST_INTERVAL);
@@ -131,7 +131,8 @@ impl Comparison {
     }
 
     async fn read_both(&self, address: IpAddr, request: &ChunkRequest) -> Result<[Chunk; 2], Failure> {
-        let (own, other) = (chunk::read(&self.sql, request), self.ask(address, request));
+        let (own, other) =
+            (chunk::read(&self.sql, request), self.client.post(address, PATH, request, chunk::TIMEOUT));
         if fastrand::bool() {
             return Ok([own.await?, other.await?]);
         }
@@ -139,14 +140,9 @@ impl Comparison {
         Ok([own.await?, other])
     }
 
-    async fn ask(&self, address: IpAddr, request: &ChunkRequest) -> Result<Chunk, Failure> {
-        let chunk = self.client.post(address, PATH, request, chunk::TIMEOUT).await?;
-        Ok(chunk.ok_or("the member runs an earlier release")?)
-    }
-
-    /// The last full copies of both members. An earlier release does not tell, so each of its runs counts as one.
-    async fn copies(&self, address: IpAddr, run: Uuid) -> Result<[Uuid; 2], Failure> {
-        let other = self.client.get(address, COPY_PATH).await?.unwrap_or(run);
+    /// The last full copies of both members.
+    async fn copies(&self, address: IpAddr) -> Result<[Uuid; 2], Failure> {
+        let other = self.client.get(address, COPY_PATH).await?;
         Ok([self.volume.last_copy()?, other])
     }
 

@@ -265,9 +265,7 @@ impl<'a> Follower<'a> {
     async fn of_other_members(&self, tables: &Tables) -> Vec<(u16, Result<Checksums, Failure>)> {
         let client = &self.importer.members.client;
         let ask = async |address: Option<_>| -> Result<Checksums, Failure> {
-            let answer =
-                client.post(address.ok_or("it does not answer")?, rows::PATH, tables, MEMBER_TIMEOUT).await?;
-            Ok(answer.ok_or("it runs an earlier release")?)
+            client.post(address.ok_or("it does not answer")?, rows::PATH, tables, MEMBER_TIMEOUT).await
         };
         let peers = client.peers.now();
         // Only a report proves who has an address.

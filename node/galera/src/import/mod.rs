@@ -30,7 +30,7 @@ use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, Error};
 use quartet_client::additions::Additions;
 use quartet_client::galera::MemberState;
-use quartet_client::import::{Accepted, Difference, FILE, PATH, Phase, Progress, Report, Request};
+use quartet_client::import::{Accepted, Difference, FILE, PATH, Phase, Progress, Request};
 use quartet_supervise::files::{self, FileError};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -110,7 +110,7 @@ pub(crate) fn arguments(options: &Options) -> Vec<String> {
 pub(crate) struct Importer {
     members: Unreplicated,
     request: watch::Receiver<Option<Request>>,
-    report: watch::Sender<Option<Report>>,
+    report: watch::Sender<Option<Progress>>,
 }
 
 impl Importer {
@@ -293,7 +293,8 @@ impl Importer {
 
         *copies += 1;
         self.update(|progress| {
-            *progress = Progress { phase: Phase::Preparing, total_bytes, ..Progress::default() }
+            let differences = progress.differences.take();
+            *progress = Progress { phase: Phase::Preparing, total_bytes, differences, ..Progress::default() };
         });
         let (name, collation) = (identifier(database), identifier(&collation.unwrap_or_default()));
         // `CREATE OR REPLACE` alone can fail on foreign keys.
@@ -384,7 +385,7 @@ impl Importer {
     }
 
     fn update(&self, change: impl FnOnce(&mut Progress)) {
-        self.report.send_modify(|report| change(&mut report.get_or_insert_default().progress));
+        self.report.send_modify(|report| change(report.get_or_insert_default()));
     }
 }
 

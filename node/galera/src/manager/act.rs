@@ -125,7 +125,7 @@ impl Manager {
                 let names = if only_named_donors { names.trim_end_matches(',') } else { &names };
                 more.push(format!("--wsrep-sst-donor={names}"));
                 if let Some(client) = &client {
-                    more.extend(votes::before_join(client, &volume, join).await);
+                    votes::before_join(client, &volume, join).await;
                 }
             } else if let Err(error) = votes::forget_join(&volume) {
                 tracing::warn!(%error, "cannot remove the record of the last join");

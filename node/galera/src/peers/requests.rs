@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quartet_client::galera::CHECK_PORT;
 use quartet_security::MemberHttp;
-use reqwest::{Method, RequestBuilder, StatusCode};
+use reqwest::{Method, RequestBuilder};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,7 +20,6 @@ const GET_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Its methods return None if the member runs an earlier release, which does not know the request.
 #[derive(Clone)]
 pub(crate) struct PeerClient {
     pub(crate) peers: Peers,
@@ -34,11 +33,7 @@ impl PeerClient {
         Ok(Self { peers, http, token_file: options.admin_token_file.clone() })
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(
-        &self,
-        address: IpAddr,
-        path: &str,
-    ) -> Result<Option<T>, Failure> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, address: IpAddr, path: &str) -> Result<T, Failure> {
         self.send(self.request(Method::GET, address, path)).await
     }
 
@@ -48,7 +43,7 @@ impl PeerClient {
         path: &str,
         body: &impl Serialize,
         timeout: Duration,
-    ) -> Result<Option<T>, Failure> {
+    ) -> Result<T, Failure> {
         self.send(self.request(Method::POST, address, path).json(body).timeout(timeout)).await
     }
 
@@ -57,7 +52,7 @@ impl PeerClient {
         &self,
         path: &str,
         timeout: Duration,
-    ) -> Vec<Result<Option<T>, Failure>> {
+    ) -> Vec<Result<T, Failure>> {
         let peers = self.peers.now();
         let running =
             peers.iter().filter(|peer| peer.report.as_ref().is_some_and(|it| it.state.is_primary()));
@@ -73,13 +68,9 @@ impl PeerClient {
         self.http.request(method, &format!("{}{path}", SocketAddr::from((address, CHECK_PORT))))
     }
 
-    async fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<Option<T>, Failure> {
+    async fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
         let token = tokio::fs::read_to_string(&self.token_file).await?;
-        let answer = request.bearer_auth(token.trim()).send().await?;
-        if answer.status() == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
-        let answer = answer.error_for_status()?;
-        Ok(Some(read_json(answer, ANSWER_BYTES_MAX).await.ok_or("the answer is incomplete")?))
+        let answer = request.bearer_auth(token.trim()).send().await?.error_for_status()?;
+        Ok(read_json(answer, ANSWER_BYTES_MAX).await.ok_or("the answer is incomplete")?)
     }
 }

@@ -57,7 +57,7 @@ const MODE: &str = "STRICT_REPLICATION";
 
 /// `wsrep_ignore_apply_errors`. Members vote on every error, except that `DROP` finds nothing to drop. With a vote,
 /// `DROP TABLE existing, missing` would be left out of an IST.
-pub(crate) const IGNORED_ERRORS: u8 = 1;
+const IGNORED_ERRORS: u8 = 1;
 
 /// Other members and a restore run DDL with the server's values of these settings, not with the session's. So they must
 /// allow all that a session can allow. Otherwise they would fail, and need a full copy.

@@ -96,7 +96,7 @@ impl Unreplicated {
             return Ok(Survey::default());
         }
         let answers = self.client.get_from_all::<Vec<ScheduledEvent>>(PATH, READ_TIMEOUT).await;
-        let others = answers.into_iter().flatten().flatten().flatten().collect();
+        let others = answers.into_iter().flatten().flatten().collect();
         let reading = async {
             connection.query_drop("SET SESSION wsrep_sync_wait = 1").await?;
             let records = match select(connection, RECORDS).await {

@@ -44,7 +44,7 @@ impl Unreplicated {
     pub(crate) async fn is_gap_required(&self) -> Result<bool, Failure> {
         let mut is_required = required(&self.volume)?.is_some();
         for answer in self.client.get_from_all::<Option<Position>>(PATH, READ_TIMEOUT).await {
-            is_required |= answer?.flatten().is_some();
+            is_required |= answer?.is_some();
         }
         Ok(is_required)
     }

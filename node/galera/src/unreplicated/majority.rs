@@ -81,8 +81,7 @@ impl Unreplicated {
                 return Some(decided);
             }
             match requests.next().await?.ok()? {
-                // A member of an earlier release ignores errors of DDL, so it never votes against it.
-                Ok(answer) => answers.push(answer.unwrap_or(Applied::Yes)),
+                Ok(answer) => answers.push(answer),
                 Err(error) => _ = warning.is_ok("ask a member about DDL", Err(error)),
             }
         }

@@ -83,7 +83,6 @@ impl Unreplicated {
             self.answer_library(library),
             self.keep_events(),
             self.keep_sequences(),
-            self.keep_voting(),
             self.keep_gaps(),
             self.keep_sessions()
         );
@@ -110,19 +109,6 @@ impl Unreplicated {
             let start = Instant::now();
             warning.is_ok("check sequences", self.check_sequences(&mut ahead).await);
             sleep((SEQUENCES_PAUSE * start.elapsed()).clamp(SEQUENCES_INTERVAL, SEQUENCES_PAUSE_MAX)).await;
-        }
-    }
-
-    async fn keep_voting(&self) {
-        let (mut voting, mut warning) = (None, Warning::default());
-        loop {
-            let run = Some(self.next_tick().await.peer.run);
-            if voting != run
-                && self.can_all_vote().await
-                && warning.is_ok("turn on votes", self.start_voting().await)
-            {
-                voting = run;
-            }
         }
     }
 

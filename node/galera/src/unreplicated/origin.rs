@@ -30,11 +30,11 @@ impl Unreplicated {
     /// The time up to which this origin has applied all restore points. None if it does not answer.
     pub(crate) async fn applied_by(&self, origin: Origin) -> Option<Timestamp> {
         let answers = if self.origin().ok()? == origin {
-            vec![self.own_point().await.map(Some)]
+            vec![self.own_point().await]
         } else {
             self.client.get_from_all(PATH, READ_TIMEOUT).await
         };
-        answers.into_iter().flatten().flatten().find_map(|(found, time)| (found == origin).then_some(time))
+        answers.into_iter().flatten().find_map(|(found, time)| (found == origin).then_some(time))
     }
 
     pub(super) async fn own_point(&self) -> Result<(Origin, Timestamp), Failure> {

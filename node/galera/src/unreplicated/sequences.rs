@@ -125,7 +125,7 @@ impl Unreplicated {
 
     async fn others_reservations(&self) -> Vec<Reservation> {
         let answers = self.client.get_from_all::<Vec<Reservation>>(PATH, READ_TIMEOUT).await;
-        answers.into_iter().flatten().flatten().flatten().collect()
+        answers.into_iter().flatten().flatten().collect()
     }
 }
 

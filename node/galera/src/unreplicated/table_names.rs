@@ -14,8 +14,7 @@ pub(crate) async fn of_cluster(client: &PeerClient) -> Result<TableNames, Failur
 
     for address in addresses {
         match client.get::<TableNames>(address, PATH).await {
-            // An earlier release does not know the request, and has only the default.
-            Ok(names) => return Ok(names.unwrap_or_default()),
+            Ok(names) => return Ok(names),
             Err(error) => failure = error,
         }
     }

@@ -18,7 +18,6 @@ use super::majority::UNCONFIRMED;
 use super::{READ_TIMEOUT, TICK, Unreplicated};
 use crate::decide::Join;
 use crate::peers::requests::{Failure, PeerClient};
-use crate::server::config::IGNORED_ERRORS;
 use crate::server::status::Status;
 pub(super) use crate::server::votes::error_codes;
 use crate::volume::{Volume, VolumeError};
@@ -39,7 +38,7 @@ struct UncheckedJoin {
     is_full_copy: bool,
 }
 
-type Answers = Vec<Result<Option<Option<Position>>, Failure>>;
+type Answers = Vec<Result<Option<Position>, Failure>>;
 
 pub(crate) fn note_skipped(volume: &Volume, position: Position) -> Result<(), VolumeError> {
     volume.write(FILE, &position)
@@ -49,9 +48,8 @@ pub(super) fn last_skipped(volume: &Volume) -> Result<Option<Position>, VolumeEr
     volume.read(FILE)
 }
 
-/// Asks for a full copy if an IST would skip a statement, or keep one that the others have refused. Returns a further
-/// argument for the server.
-pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut Join) -> Option<String> {
+/// Asks for a full copy if an IST would skip a statement, or keep one that the others have refused.
+pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut Join) {
     if volume.data().join(UNCONFIRMED).try_exists().unwrap_or(true) {
         tracing::warn!(
             "this member has unconfirmed DDL, or could not apply a transaction; requesting a full copy"
@@ -79,12 +77,6 @@ pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut
     if let Err(error) = recorded {
         tracing::warn!(%error, "cannot record the join");
     }
-
-    // Members of an earlier release ignore all errors. They would outvote this one after each statement that fails.
-    answers
-        .iter()
-        .any(|answer| matches!(answer, Ok(None)))
-        .then(|| "--wsrep-ignore-apply-errors=7".to_owned())
 }
 
 /// Fails if the server must start again, because its IST may have skipped a statement.
@@ -111,7 +103,7 @@ pub(crate) fn forget_join(volume: &Volume) -> Result<(), VolumeError> {
 
 /// Whether another member knows of a statement after `from` that an IST skips.
 fn is_missed(answers: &Answers, from: Position) -> bool {
-    let mut known = answers.iter().flatten().flatten().flatten();
+    let mut known = answers.iter().flatten().flatten();
     let missed = known.find(|skipped| skipped.cluster == from.cluster && skipped.seqno > from.seqno);
     if let Some(skipped) = missed {
         tracing::warn!(%skipped, "this member has missed a statement that it cannot repeat; requesting a full copy");
@@ -159,18 +151,5 @@ impl Unreplicated {
             alive += usize::from(matches!(answer, Ok(Ok(_))));
         }
         !status.is_forming_group() && status.number("cluster_weight") <= Some(alive)
-    }
-
-    pub(super) async fn can_all_vote(&self) -> bool {
-        let answers = self.client.get_from_all::<Option<Position>>(PATH, READ_TIMEOUT).await;
-        let size = self.published.borrow().member.server.as_ref().map(|server| server.cluster_size as usize);
-        size == Some(1 + answers.iter().flatten().flatten().count())
-    }
-
-    pub(super) async fn start_voting(&self) -> Result<(), Failure> {
-        Ok(self
-            .sql
-            .execute(READ_TIMEOUT, &format!("SET GLOBAL wsrep_ignore_apply_errors = {IGNORED_ERRORS}"))
-            .await?)
     }
 }

@@ -68,19 +68,19 @@ pub struct Stanza(String);
 pub struct Job {
     pub id: String,
     pub stanza: Stanza,
+    /// Remove after 0.8: managers of 0.7.0 refuse a job without it.
+    #[serde(default)]
     pub task: Task,
     /// Whether a backup copies only the files that have changed since the newest full one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub differential: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Task {
+    #[default]
     BackUp,
-    /// Removes the other base backups that are older than the newest of these, and the WAL that only they need.
-    /// Only routers of version 0.1 ask a manager for this.
-    Keep(Vec<String>),
 }
 
 /// A backup of one shard, full or differential.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use quartet_client::additions::{Additions, Entry};
 use quartet_client::database::{INTERNAL_USER, LEASE_PARAMETER, Settings};
-use quartet_client::rights::{self, UserAccess, UserRights};
+use quartet_client::rights::{self, UserAccess};
 use quartet_supervise::files::{self, FileError};
 use quartet_topology::client::Access;
 use quartet_topology::{LEASE_MS, lease};
@@ -18,7 +18,6 @@ pub struct Inputs {
     pub passwords: BTreeMap<String, String>,
     /// Token of the topology.
     pub token: String,
-    pub rights: UserRights,
     pub additions: Additions,
 }
 
@@ -42,7 +41,7 @@ impl Inputs {
 
     /// The users who are no plain owners.
     pub(crate) fn special_users(&self) -> BTreeMap<String, Entry<UserAccess>> {
-        rights::merge(&self.rights, &self.additions)
+        self.additions.users.clone()
     }
 
     pub(crate) fn internal_password(&self) -> &str {
@@ -62,13 +61,11 @@ pub struct Sources {
 impl Sources {
     pub fn read(&self) -> Result<Inputs, FileError> {
         let mut settings: Settings = files::json(&self.settings)?;
-        let rights: UserRights =
-            files::optional(files::json(&self.passwords.join(rights::FILE)))?.unwrap_or_default();
         let additions =
             Additions::read(&self.passwords).map_err(|error| FileError::Wrong(error.to_string()))?;
 
         // The files do not change at the same moment.
-        let special = rights::merge(&rights, &additions);
+        let special = &additions.users;
         let is_owner =
             |entry: &Entry<UserAccess>| entry.known().is_some_and(|it| it.access == rights::Access::Owner);
         settings.users.retain(|user| special.get(&user.name).is_none_or(is_owner));
@@ -89,7 +86,7 @@ impl Sources {
             return Err(FileError::Wrong(why));
         }
         let token = files::text(&self.token)?.trim().to_owned();
-        Ok(Inputs { settings, passwords, token, rights, additions })
+        Ok(Inputs { settings, passwords, token, additions })
     }
 }
 

@@ -84,8 +84,6 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(150);
 const IMMEDIATELY: Duration = Duration::from_millis(10);
 /// For this time and for two leases, a server that does not respond keeps its last known state.
 const PROBE_GRACE: Duration = Duration::from_secs(5);
-/// How often the routers are asked whether they support other lengths of leases: until they all do, and after that.
-const SUPPORT_INTERVALS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
 fn millis(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
@@ -96,25 +94,12 @@ impl Reporter {
     pub(crate) fn spawn(self) -> std::io::Result<oneshot::Sender<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (running, dropped) = oneshot::channel();
-        let (client, inputs, support) = (self.client.clone(), self.inputs.clone(), watch::Sender::new(None));
-        runtime.spawn(self.run(support.subscribe()));
-        // It never ends, because a router can be replaced with an older one.
-        runtime.spawn(async move {
-            loop {
-                let access = inputs.borrow().access();
-                if let Some(all) = client.supports_lease_lengths(&access).await {
-                    support.send_replace(Some(all));
-                }
-                let is_supported = *support.borrow() == Some(true);
-                tokio::time::sleep(SUPPORT_INTERVALS[usize::from(is_supported)]).await;
-            }
-        });
+        runtime.spawn(self.run());
         std::thread::Builder::new().name("reports".into()).spawn(move || runtime.block_on(dropped))?;
         Ok(running)
     }
 
-    /// `support`: whether all routers support other lengths of leases than the default, once that is known.
-    async fn run(mut self, support: watch::Receiver<Option<bool>>) {
+    async fn run(mut self) {
         let (mut known, mut length) = (Prober::new(self.local.clone()), LeaseLength::default());
         let (started, mut sequence) = (Instant::now(), 0);
         // When the report after the last answered one should have been sent.
@@ -127,11 +112,9 @@ impl Reporter {
             known.update(server, term, PROBE_GRACE.max(Duration::from_millis(2 * wanted))).await;
             sequence += 1;
             let mut report = self.report(&facts, &known, sequence);
-            if support.borrow().unwrap_or(self.memory.saved().longest_lease_ms > 0) {
-                // The next length is saved in advance, because the volume may be slow when it is needed.
-                self.memory.allow_lease(length.next_ms(configured));
-                report.lease_ms = wanted;
-            }
+            // The next length is saved in advance, because the volume may be slow when it is needed.
+            self.memory.allow_lease(length.next_ms(configured));
+            report.lease_ms = wanted;
             let sent = Instant::now();
             let access = self.inputs.borrow().access();
             let answer = match self.client.report(&access, &report).await {
@@ -243,7 +226,7 @@ impl Reporter {
     }
 
     fn streams_report(&self, facts: &Facts, probe: &Probe) -> Option<StreamsReport> {
-        let is_wanted = probe.has_failover_slots && self.inputs.borrow().additions.keeps_change_streams();
+        let is_wanted = probe.has_failover_slots && self.inputs.borrow().additions.keep_change_streams;
         // A user can create slots with such names. A report that is too long would be refused, and the lease with it.
         let feeds: Vec<u32> = (0..INSTANCES_MAX).filter(|ordinal| probe.feeds.contains(ordinal)).collect();
         let has_feeds = probe.has_failover_slots && !feeds.is_empty();

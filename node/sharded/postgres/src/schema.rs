@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::{Database, INTERNAL_USER, NEW_DATABASE, NEW_DATABASE_READY, PROBLEM};
-use quartet_client::rights::Level;
+use quartet_client::rights::Access;
 use tokio::sync::watch;
 
 use crate::inputs::Inputs;
@@ -52,7 +52,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             })
             .partition(|user| user.reads_only);
         let mut members = members.into_iter();
-        let (what, role) = (format!("database {}", database.name), Level::Owner.role(&database.name));
+        let (what, role) = (format!("database {}", database.name), Access::Owner.role(&database.name));
         let has_restricted = !rights::restricted(inputs, &database.name).is_empty();
         let is_marked = marked.contains(&database.name);
         let owner = match members.next() {
@@ -205,7 +205,7 @@ async fn initialise(
         .batch_execute(&format!("ALTER ROLE {role} LOGIN; GRANT SET ON PARAMETER {INITIALISED} TO {role}"))
         .await?;
     let result = run_script(local, owner, owner, &database.name, statements).await;
-    let login = if owner == Level::Owner.role(&database.name) { "NOLOGIN" } else { "LOGIN" };
+    let login = if owner == Access::Owner.role(&database.name) { "NOLOGIN" } else { "LOGIN" };
     server
         .batch_execute(&format!(
             "ALTER ROLE {role} {login}; REVOKE SET ON PARAMETER {INITIALISED} FROM {role}"

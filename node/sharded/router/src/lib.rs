@@ -28,6 +28,6 @@ mod shards;
 mod tests;
 mod wire;
 
-pub use operations::backup::{BackupCoordinator, BackupCoordinator as Coordinator, BackupOptions};
+pub use operations::backup::{BackupCoordinator, BackupOptions};
 pub use operations::moves::Mover;
 pub use server::{Options, Router, inputs};

@@ -110,19 +110,6 @@ impl TopologyClient {
         self.execute(access, "slot", entry.encode_to_vec(), TIMEOUT).await.map(drop)
     }
 
-    /// Whether all members support [`Report::lease_ms`]. None if that depends on a member that does not answer.
-    pub async fn supports_lease_lengths(&self, access: &Access) -> Option<bool> {
-        let mut all = (!access.members.is_empty()).then_some(true);
-        for member in &access.members {
-            match self.request_from(member, &access.token, "lease-lengths", Bytes::new(), 5 * TIMEOUT).await {
-                Ok(_) => {}
-                Err(TopologyError::Refused { status: 404, .. }) => return Some(false),
-                Err(_) => all = None,
-            }
-        }
-        all
-    }
-
     /// Returns the member that has answered, and the outcome of the command unless it was refused.
     async fn execute(
         &self,

@@ -3,7 +3,6 @@
 //! | request | | allowed for |
 //! |---|---|---|
 //! | `POST /topology/report` | `message::Report` → `message::Answer` | managers, with the token |
-//! | `POST /topology/lease-lengths` | succeeds if this member supports `Report::lease_ms` | managers, with the token |
 //! | `POST /topology/overview` | a query → `message::Overview` | routers and managers, with the token |
 //! | `POST /topology/slot` | `slots::Entry` → `message::Answer` | routers, with the token |
 //! | `POST /topology/move` | `moves::MoveCommand` → `message::Answer` | routers, with the token |
@@ -101,6 +100,7 @@ impl Role for Service {
     fn routes(self: Arc<Self>) -> Router {
         let inside = Router::new()
             .route("/topology/report", post(report))
+            // Remove after 0.8: without this route, managers of 0.7.0 return to the default lease.
             .route("/topology/lease-lengths", post(|| async { Json(json!({})) }))
             .route("/topology/overview", post(overview))
             .route("/topology/slot", post(write_slot))

@@ -185,8 +185,6 @@ impl Peers {
             let request = self.request(Method::POST, node, "pinned").timeout(self.health_timeout);
             match send_request(request.json(keys)).await {
                 Ok(answer) => json(answer).await.unwrap_or_else(|_| keys.to_vec()),
-                // Earlier versions have no pins.
-                Err(error) if error.is_not_found() => Vec::new(),
                 Err(_) => keys.to_vec(),
             }
         });

@@ -16,7 +16,7 @@ use crate::blocks::{BlockError, blocking};
 use crate::join::Identity;
 use crate::names::{GROUP, NamingError};
 use crate::naming::File;
-use crate::naming::message::{self, Reason, command, query};
+use crate::naming::message::{self, command, query};
 use crate::storage::Storage;
 use crate::usage;
 
@@ -67,13 +67,7 @@ async fn refill(State(storage): State<Arc<Storage>>) -> Result<Json<Refill>, Ref
     let Some(Identity { incarnation, .. }) = own else { return Ok(Json(Refill::default())) };
 
     let copy = message::Copy { node: storage.view.node.into(), incarnation: incarnation.into() };
-    let queued = match storage.names.count(query::Kind::Refill(copy)).await {
-        Err(error) if error.reason() == Some(Reason::Unsupported) => {
-            let message = "the leader has an older version";
-            return Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", message, false));
-        }
-        queued => queued?,
-    };
+    let queued = storage.names.count(query::Kind::Refill(copy)).await?;
 
     let missing = queued.filter(|_| storage.is_registered()).map(|queued| {
         // The query does not count what was queued before the volume was lost. The first pass makes these copies too.
@@ -103,7 +97,7 @@ async fn arrange(State(storage): State<Arc<Storage>>, body: Body) -> Result<Stat
         return Err(Refusal::conflict("refused", "this member belongs to another cluster", false));
     }
     if !storage.view.layout().is_upgraded() {
-        return Err(Refusal::conflict("refused", "some members still have an older version", true));
+        return Err(Refusal::conflict("refused", "the cluster is still starting, or being upgraded", true));
     }
     tracing::info!(members, ?zones, "changing the layout");
     let arrange = message::Arrange {

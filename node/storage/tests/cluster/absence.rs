@@ -79,7 +79,7 @@ async fn others_have_further_copies_until_the_member_returns() {
     cluster.stop_node(DEAD).await;
     shows_too_few_copies(&cluster, held).await;
 
-    operator.send_modify(|additions| additions.set_replace_after(Some(Duration::from_secs(3))));
+    operator.send_modify(|additions| additions.replace_after_seconds = Some(3));
     until_true("the others have three copies", async || files.iter().all(|it| copies(&cluster, it, 3) == 3))
         .await;
     assert_eq!(cluster.settled(4).await.holders[&DEAD], held as u64, "its own copies stay listed");

@@ -13,7 +13,7 @@ const MESSAGE: &str = "17-* is missing in the archive. Times after 2026-01-01T00
 fn database() -> World {
     let mut world = World::new("backup", json!({}));
     world.reconcile(Plan::settled());
-    world.report.revision = world.view().live::<Target>(BACKUP_FILE).map(|target| target.revision);
+    world.report.revision = world.target().map(|target| target.revision);
     list(&mut world, backup::name("demo-1a2b3c4d", "2026-01-01T00:00:00Z".parse().unwrap()));
     world.now += SignedDuration::from_hours(1);
     assert_eq!(next_minute(&mut world).backed_up.unwrap().status, Status::True);

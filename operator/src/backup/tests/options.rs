@@ -1,16 +1,16 @@
-//! `keepFor`, `fullEvery`, `compression` and the style of requests, while members of several versions come and go.
+//! `keepFor`, `fullEvery`, `compression` and the style of requests.
 
 use jiff::SignedDuration;
 use quartet_client::additions;
 use quartet_client::backup::{
-    BACKUP_FILE, Catalog, RESTORE_FILE, Restore, Summary, Target,
+    BACKUP_FILE, Catalog, RESTORE_FILE, Restore, Summary,
     options::{FILE, OptionsFile},
 };
 use quartet_crds::conditions::Reason;
 use serde_json::{Value, json};
 
-use super::{Support, World};
-use crate::{fixture::seeds, plan::Plan};
+use super::World;
+use crate::{children::secrets::text, plan::Plan};
 
 fn set(world: &mut World, field: &str, patch: &Value) {
     let mut spec = json!(world.spec);
@@ -19,58 +19,33 @@ fn set(world: &mut World, field: &str, patch: &Value) {
 }
 
 #[test]
-fn no_member_ever_has_settings_with_which_it_would_ignore_an_option() {
-    for seed in seeds(40) {
-        let mut random = fastrand::Rng::with_seed(seed);
-        let (mut world, mut compresses) = (World::new("backup", json!({"keep": 3})), false);
-        for step in 0..30 {
-            let [keeps, wants_zstd, is_virtual, encrypts] = [(); 4].map(|()| random.bool());
-            let s3 = json!({"addressing": if is_virtual { "VirtualHost" } else { "path" },
-                "serverSideEncryption": encrypts.then_some("AWS:KMS"), "kmsKeyId": encrypts.then_some(" key\n")});
-            let compression = if wants_zstd { "ZSTD" } else { "none" };
-            set(
-                &mut world,
-                "backup",
-                &json!({"keepFor": keeps.then_some("1d 12h"), "compression": compression, "fullEvery": wants_zstd.then_some("7d"), "s3": s3}),
-            );
-            let supports = [Support::Unknown, Support::All, Support::Lacking("demo-1".into())];
-            world.support = random.choice(supports).unwrap();
-            let is_old = matches!(world.support, Support::Lacking(_));
-            assert_eq!(world.faults(), "");
+fn the_members_get_all_options() {
+    let fields = json!({"keep": 3, "keepFor": "1d 12h", "compression": "ZSTD", "fullEvery": "7d"});
+    let mut world = World::new("backup", fields);
+    let s3 = json!({"addressing": "VirtualHost", "serverSideEncryption": "AWS:KMS", "kmsKeyId": " key\n"});
+    set(&mut world, "backup", &json!({"s3": s3}));
+    assert_eq!(world.faults(), "");
+    world.reconcile(Plan::settled());
 
-            // The member gets its settings, and then a backup is requested.
-            world.reconcile(Plan::settled());
-            let extended = world.view().last_target().unwrap();
-            world.report.revision = Some(extended.target.revision.clone());
-            world.report.catalog = Some(Catalog { listed_at: world.now, backups: Vec::new() });
-            world.status.last_backup_attempt = None;
-            world.now += SignedDuration::from_mins(1);
-            let (_, decision) = world.reconcile(Plan::settled());
+    let extended = world.view().live::<OptionsFile>(FILE).unwrap().backup.unwrap();
+    let expected = json!({"keepForSeconds": 129_600, "zstd": true,
+        "requests": {"virtualHost": true, "encryption": "aws:kms", "kmsKeyId": "key"}});
+    assert_eq!((json!(extended.options), extended.target.keep), (expected, 3));
+    assert_eq!(world.view().live::<Value>(additions::FILE).unwrap()["fullEverySeconds"], 604_800);
+}
 
-            let context = format!("seed {seed}, step {step}");
-            compresses = wants_zstd && !is_old && (compresses || world.support == Support::All);
-            let expected = json!({"keepForSeconds": keeps.then_some(129_600), "zstd": compresses, "requests": {
-                "virtualHost": is_virtual, "encryption": encrypts.then_some("aws:kms"), "kmsKeyId": encrypts.then_some("key")}});
-            assert_eq!((json!(extended.options), extended.target.keep), (expected, 3), "{context}");
+#[test]
+fn the_last_valid_settings_are_also_found_in_the_file_of_earlier_releases() {
+    let mut world = World::new("backup", json!({}));
+    world.reconcile(Plan::settled());
+    let target = world.target().unwrap();
+    let files = world.members.secret.as_mut().unwrap().data.as_mut().unwrap();
+    files.remove(FILE);
+    files.insert(BACKUP_FILE.to_owned(), text(&json!(target).to_string()));
 
-            // Differential backups wait for the members as compression does.
-            let added = world.view().live::<Value>(additions::FILE).unwrap();
-            assert_eq!(added["fullEverySeconds"], json!(compresses.then_some(604_800)), "{context}");
-
-            let (is_plain, keep) = (!is_virtual && !encrypts, if keeps { u16::MAX } else { 3 });
-            let released = world.view().live::<Target>(BACKUP_FILE);
-            assert_eq!(released, is_plain.then(|| Target { keep, ..extended.target.clone() }), "{context}");
-            assert_eq!(
-                world.view().live::<Value>(FILE).is_some(),
-                keeps || compresses || !is_plain,
-                "{context}"
-            );
-
-            let waits = is_old && !is_plain;
-            let is_reported = decision.backed_up.unwrap().reason == Reason::ImageTooOld;
-            assert_eq!((decision.start.is_none(), is_reported), (waits, waits), "{context}");
-        }
-    }
+    world.keys.clear();
+    world.reconcile(Plan::settled());
+    assert_eq!(world.view().live::<OptionsFile>(FILE).unwrap().backup, Some(target.into()));
 }
 
 #[test]
@@ -164,7 +139,7 @@ fn a_base_is_named_and_its_damage_soon_starts_a_backup() {
     let summary =
         |name: &str| Summary { name: name.into(), started_at: world.now, completed_at: world.now, bytes: 1 };
     world.report.catalog.as_mut().unwrap().backups = vec![summary(&name), summary(base)];
-    world.checks.set_bases([(name.clone(), base.to_owned())].into());
+    world.checks.bases = [(name.clone(), base.to_owned())].into();
     let events = world.reconcile(Plan::settled()).1.events;
     assert_eq!(events[0].2, format!("The backup {name} is complete. It is differential, and needs {base}."));
     assert!(world.status.backups.iter().map(|backup| backup.base.as_deref()).eq([Some(base), None]));

@@ -1,6 +1,6 @@
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::galera::{MemberReport, Settings};
+use quartet_client::galera::Settings;
 use quartet_crds::{
     common::{OuterService, PodMetadata, ServiceType},
     galera_cluster::{self, GaleraClusterSpec, SecretKeyRef, SecretRef},
@@ -170,36 +170,6 @@ fn members_accept_clients_only_from_proxies() {
     }
     let operator = &from(8199)[0][0];
     assert_eq!(operator["namespaceSelector"]["matchLabels"]["kubernetes.io/metadata.name"], "quartet-system");
-}
-
-#[test]
-fn all_transfer_ports_are_listed_only_while_an_older_member_may_run() {
-    // Each member has an image, and may have reported whether it rotates its ports.
-    let ports_between_members = |members: &[(&str, Option<bool>)]| {
-        let mut seen = LiveCluster::default();
-        for (ordinal, (image, rotates)) in (0_u16..).zip(members) {
-            let pod =
-                json!({"spec": {"containers": [], "initContainers": [{"name": "node", "image": image}]}});
-            seen.members.pods.insert(ordinal, serde_json::from_value(pod).unwrap());
-            if rotates.is_some() {
-                seen.reports.insert(ordinal, MemberReport::default());
-            }
-            if *rotates == Some(true) {
-                seen.rotating_ports.insert(ordinal);
-            }
-        }
-        let ports = network_policy::transfer_ports(&seen);
-        let policy = value(network_policy::members_with(&valid(|_| {}), "quartet-system", &ports));
-        policy["spec"]["ingress"][1]["ports"].as_array().unwrap().len()
-    };
-
-    let new = ("new", Some(true));
-    assert_eq!(ports_between_members(&[new, new]), 20);
-    assert_eq!(ports_between_members(&[new, ("new", None)]), 20);
-    for other in [("old", Some(false)), ("old", None), ("new", Some(false))] {
-        assert_eq!(ports_between_members(&[new, other]), 124, "{other:?}");
-    }
-    assert_eq!(ports_between_members(&[("old", None)]), 124);
 }
 
 #[test]

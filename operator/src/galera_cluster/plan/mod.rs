@@ -86,7 +86,6 @@ fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) 
     files.insert(Consistency::FILE.to_owned(), serde_json::json!(consistency).to_string());
     let mounted: String = files.values().map(String::as_str).collect();
     let annotated = build::pod_annotations(valid, seen, &mounted, &passwords, &stats);
-    let transfer_ports = build::network_policy::transfer_ports(seen);
     let mut apply = vec![
         Child::new(settings),
         Child::new(passwords),
@@ -97,7 +96,7 @@ fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) 
         Child::new(build::services::writer(valid)),
         Child::new(build::services::stats(valid)),
         Child::new(build::network_policy::with_source(
-            build::network_policy::members_with(valid, &inputs.settings.namespace, &transfer_ports),
+            build::network_policy::members(valid, &inputs.settings.namespace),
             import::request(valid, seen).map(|request| request.source.port),
         )),
         Child::new(build::network_policy::proxies(valid)),

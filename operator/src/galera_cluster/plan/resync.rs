@@ -30,8 +30,8 @@ pub(super) fn step(obj: &GaleraCluster, view: &ClusterView<'_>) -> Option<Plan> 
     if let Some(Resync { pending, .. }) = progress(obj, view) {
         let pending: Vec<u16> = pending.iter().filter_map(|member| member.ordinal.try_into().ok()).collect();
         let message = format!(
-            "Copying the data of {name} to {}, one at a time. Each copy starts when all members are Synced, and needs \
-             the node image 0.3.0 or newer. To cancel, remove the annotation {ANNOTATION}.{}",
+            "Copying the data of {name} to {}, one at a time. Each copy starts when all members are Synced. \
+             To cancel, remove the annotation {ANNOTATION}.{}",
             list(pending.iter().map(|ordinal| view.name(*ordinal))),
             view.messages(&pending)
         );

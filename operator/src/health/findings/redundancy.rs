@@ -66,10 +66,7 @@ pub(super) fn blocks_writes(pod: &PodHealth<'_>, pods: &[PodHealth<'_>]) -> bool
 }
 
 pub(super) fn replacement(pod: &PodHealth<'_>, pods: &[PodHealth<'_>]) -> Replacement {
-    // The silence of an older member about damage proves nothing.
-    let is_comparable = |peer: &PodHealth<'_>| !pod.has(FindingKind::DataDamaged) || peer.reports_damage();
-    let (sound, doubtful): (Vec<_>, Vec<_>) =
-        peers(pod, pods).partition(|peer| peer.is_sound() && is_comparable(peer));
+    let (sound, doubtful): (Vec<_>, Vec<_>) = peers(pod, pods).partition(|peer| peer.is_sound());
     // Each committed entry is on at least one member of any majority.
     let have_log = |vote: Vote| vote.is_stable && votes(&sound) >= majority(vote.voters);
 
@@ -136,9 +133,5 @@ impl PodHealth<'_> {
         let faults = [FindingKind::VolumeFailing, FindingKind::DataDamaged, FindingKind::ReplicaStalled];
         let has_answered = self.findings.is_some() && !self.are_findings_remembered;
         self.is_healthy() && has_answered && !faults.into_iter().any(|kind| self.has(kind))
-    }
-
-    fn reports_damage(&self) -> bool {
-        self.findings.as_ref().is_some_and(|report| report.repaired.is_some())
     }
 }

@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 use kube::{Resource, core::ApiResource};
 use quartet_crds::{common::CommonSpec, conditions::Reason};
-use serde_json::json;
 use uuid::Uuid;
 
 use super::{Situation, last_accepted, parse, publish_fault, spec_of};
@@ -15,8 +14,8 @@ use crate::{
     members::resize,
     plan::{ObjectKind, Plan},
     reconcile::{
-        Inputs, Kind, admission, backups, causes, common, copies, dry_run, effective_spec, levels,
-        members_of, plan, surroundings, updates,
+        Inputs, Kind, admission, backups, causes, common, copies, dry_run, effective_spec, members_of, plan,
+        surroundings, updates, versions::Versions,
     },
     security,
     spec::faults::fault,
@@ -120,8 +119,34 @@ pub async fn prepare<K: Kind>(
         unchanged,
         inputs,
     };
-    Box::pin(adjust(ctx, &mut situation, &in_effect)).await?;
+    Box::pin(finish(ctx, &mut situation, &in_effect)).await?;
     Ok(Some(situation))
+}
+
+/// Drops the plan if a member is too old for it, and otherwise adjusts it.
+async fn finish<K: Kind>(
+    ctx: &Context,
+    situation: &mut Situation<K>,
+    in_effect: &CommonSpec,
+) -> Result<(), Failure> {
+    // A hibernation stops old members without starting new ones, so it is the way out.
+    if in_effect.hibernated || in_effect.paused || situation.stops_copy {
+        return adjust(ctx, situation, in_effect).await;
+    }
+
+    let versions = Versions::ask::<K>(ctx, &situation.obj, &situation.seen).await;
+    if let Some(hold) = versions.hold::<K>(&situation.obj) {
+        let view = backups::view::<K>(&situation.obj, &situation.seen);
+        situation.backups = view.map(|view| Decision::stopped(&view, hold.reason, &hold.message));
+        situation.plan = hold;
+        return Ok(());
+    }
+
+    adjust(ctx, situation, in_effect).await?;
+    if situation.faults.is_empty() && situation.plan.reason == Reason::Settled {
+        versions.report_unknown_settings(&mut situation.plan);
+    }
+    Ok(())
 }
 
 /// Takes the restarts that must wait out of the plan, and completes its deletions and its message.
@@ -130,8 +155,7 @@ async fn adjust<K: Kind>(
     situation: &mut Situation<K>,
     in_effect: &CommonSpec,
 ) -> Result<(), Failure> {
-    let Situation { parent, obj, seen, kept, faults, plan, backups: decision, changes_pods, inputs, .. } =
-        situation;
+    let Situation { parent, obj, seen, kept, plan, backups: decision, changes_pods, inputs, .. } = situation;
     let members = members_of::<K>(obj, seen);
     // An adopted template may be that of another spec.
     let by_user = *changes_pods || kept.is_empty();
@@ -147,9 +171,6 @@ async fn adjust<K: Kind>(
     Box::pin(surroundings::keep_held_pods(ctx, &parent.namespace, plan, &members)).await?;
     surroundings::explain(plan, &members);
     Box::pin(causes::add(ctx, plan, &members, inputs.now)).await;
-    if faults.is_empty() && plan.reason == Reason::Settled {
-        Box::pin(levels::check(ctx, plan, &json!(obj)["spec"], &members)).await;
-    }
     for child in std::mem::take(&mut plan.unwanted) {
         plan.delete.extend(apply::find(ctx, parent, &child).await?.obsolete());
     }
@@ -218,7 +239,6 @@ async fn whole_plan<K: Kind>(
     Box::pin(updates::backup::hold::<K>(ctx, &mut plan, &view, &members_of::<K>(obj, seen), inputs.now))
         .await;
     buckets.ask(ctx, &view, &plan).await;
-    Box::pin(buckets.ask_support(ctx, &view, &members_of::<K>(obj, seen))).await;
     let decision = backup::complete(&mut plan, &view, buckets, inputs.now);
     backup::restored::record(&mut plan, &view, &backups::claims::<K>(obj, seen));
     Ok((plan, Some(decision)))

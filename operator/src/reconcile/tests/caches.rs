@@ -150,14 +150,14 @@ async fn an_unchanged_resource_causes_no_requests_and_a_changed_secret_is_notice
     for namespace in Namespace::of_each_kind(&json!({"tls": {"enabled": true}, "backup": backup})).await {
         namespace.settle().await;
         namespace.operate().await;
-        let (settings, requests) = (namespace.file("backup.json"), namespace.api.state().requests);
+        let (settings, requests) = (namespace.file("backup-options.json"), namespace.api.state().requests);
         namespace.operate().await;
         assert_eq!(namespace.api.state().requests, requests, "{}", namespace.path);
         namespace
             .api
             .edit(&format!("{CORE}/secrets/s3"), |it| it["data"]["AWS_ACCESS_KEY_ID"] = json!("Yg=="));
         namespace.operate().await;
-        assert_ne!(namespace.file("backup.json"), settings);
+        assert_ne!(namespace.file("backup-options.json"), settings);
     }
 }
 

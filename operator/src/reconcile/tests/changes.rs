@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabaseSpec};
+use quartet_crds::conditions::Reason;
 use serde_json::{Value, json};
 
 use super::namespace::{CORE, Namespace};
@@ -15,7 +15,6 @@ use crate::{
     reconcile::{
         Kind,
         admission::guard_restart,
-        levels,
         updates::{Turns, opens},
     },
     sync_cluster::SyncClusters,
@@ -152,36 +151,6 @@ async fn a_new_operator_waits_for_the_window_and_its_turn_but_the_user_does_not(
         assert!(!templates(&namespace).to_string().contains("quartet/node:1"));
         assert!(!namespace.ctx.turns.take("third", Timestamp::now()));
     }
-}
-
-#[tokio::test]
-async fn a_field_that_old_members_ignore_is_named() {
-    let namespace = Namespace::new::<SyncClusters>(json!({"replicas": 1})).await;
-    namespace.settle().await;
-    namespace.connect();
-    let members = members(&namespace).await;
-    let keys = json!({"cache": {"durableKeys": ["a:*"]}});
-    let database =
-        json!({"users": [{"name": "a", "database": "a", "access": "owner"}], "moves": {"preview": false}});
-    for (spec, level, ignored) in [
-        (keys.clone(), 0, Some("spec.cache.durableKeys")),
-        (keys.clone(), 1, None),
-        (json!({"users": [{"access": "readOnly"}]}), 1, None),
-        (json!({"users": [{}, {"access": "granted"}]}), 1, Some("spec.users.access=granted")),
-        (json!({"users": [{}, {"replication": true}]}), 0, Some("spec.users.replication")),
-        (json!(serde_json::from_value::<ShardedDatabaseSpec>(database).unwrap()), 0, None),
-    ] {
-        namespace.about.lock().unwrap().about.level = level;
-        let mut plan = Plan::<()>::settled();
-        levels::check(&namespace.ctx, &mut plan, &spec, &[&members]).await;
-        assert_eq!(plan.reason == Reason::ImageTooOld, ignored.is_some(), "{spec}");
-        assert!(ignored.is_none_or(|field| plan.message.contains(field)), "{}", plan.message);
-    }
-
-    namespace.about.lock().unwrap().unknown_settings = vec!["users.web.future".into()];
-    let mut plan = Plan::<()>::settled();
-    levels::check(&namespace.ctx, &mut plan, &keys, &[&members]).await;
-    assert!(plan.message.contains("the setting users.web.future"), "{}", plan.message);
 }
 
 #[test]

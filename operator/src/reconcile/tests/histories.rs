@@ -164,7 +164,7 @@ async fn restored_objects_are_adopted_with_their_secrets_but_not_their_folder_fo
             let mut all = namespace.all("/secrets/demo");
             for secret in all.values_mut() {
                 *secret = secret["data"].take();
-                secret["backup.json"] = Value::Null;
+                secret["backup-options.json"] = Value::Null;
             }
             all
         };
@@ -188,7 +188,10 @@ async fn restored_objects_are_adopted_with_their_secrets_but_not_their_folder_fo
                 }
             }
             assert!(
-                namespace.file("backup.json").unwrap().contains(&format!("demo-{}\"", uid.as_str().unwrap()))
+                namespace
+                    .file("backup-options.json")
+                    .unwrap()
+                    .contains(&format!("demo-{}\"", uid.as_str().unwrap()))
             );
             assert_eq!(namespace.file("quartet.namespace").as_deref(), Some("default"));
         }
@@ -230,7 +233,7 @@ async fn the_volumes_prove_a_restore_that_their_claims_have_forgotten() {
         namespace.change(&json!({"status": {"restore": done}}));
         fill(&namespace, "15").await;
         let record = namespace.file(RESTORED_FILE).unwrap();
-        namespace.about.lock().unwrap().about.restored = Some(record.clone());
+        namespace.tell_about("restored", json!(record));
         for (backup, fits) in [("other", false), ("latest", true)] {
             namespace.restore(only_claims);
             namespace.change(&json!({"spec": {"restore": {"backup": backup}}}));

@@ -15,7 +15,7 @@ use axum::{
 use futures::{FutureExt, future::LocalBoxFuture};
 use kube::Resource;
 use quartet_client::{
-    about::{self, Description},
+    about::{self, About},
     admin::AdminClient,
     moves::{CONTENTS_PATH, Contents},
     security::{Applied, REVISION},
@@ -46,8 +46,8 @@ pub(super) struct Namespace {
     pub(super) path: String,
     /// The contents of the volumes, by the name of the pod.
     pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
-    /// What all members with an address say about themselves.
-    pub(super) about: Arc<Mutex<Description>>,
+    /// What all members with an address say about themselves, or the status of their answer.
+    pub(super) about: Arc<Mutex<Result<Value, StatusCode>>>,
     /// Their answers on other paths.
     pub(super) answers: Arc<Mutex<BTreeMap<&'static str, Value>>>,
     /// Merge patches of these answers, by a member's address and the path.
@@ -99,9 +99,9 @@ impl Namespace {
         // All requests to members go to this server.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let about = Arc::<Mutex<Description>>::default();
+        let about = Arc::new(Mutex::new(Ok(json!(About { level: about::OLDEST_LEVEL, ..About::default() }))));
         let shared = about.clone();
-        let describe = move || std::future::ready(Json(shared.lock().unwrap().clone()));
+        let describe = move || std::future::ready(shared.lock().unwrap().clone().map(Json));
         let answers = Arc::<Mutex<BTreeMap<&str, Value>>>::default();
         let shared = answers.clone();
         let differences = Arc::<Mutex<BTreeMap<(String, String), Value>>>::default();
@@ -179,6 +179,11 @@ impl Namespace {
             self.api
                 .edit(&path, |pod| pod["status"]["podIP"] = json!(address(path.rsplit('/').next().unwrap())));
         }
+    }
+
+    /// Sets a field of what all members say about themselves.
+    pub(super) fn tell_about(&self, field: &str, value: Value) {
+        self.about.lock().unwrap().as_mut().unwrap()[field] = value;
     }
 
     /// A file of the members' Secret.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use quartet_client::backup::{self, CheckedReport};
+use quartet_client::backup::{self, Report};
 use serde_json::{Value, json};
 
 use super::{
@@ -22,7 +22,7 @@ fn spec() -> Value {
 
 impl Namespace {
     fn run_backup(&self, name: Option<&str>) {
-        self.answer(backup::PATH, &json!(CheckedReport::default()));
+        self.answer(backup::PATH, &json!(Report::default()));
         self.answer(backup::PATH, &json!({"running": name}));
     }
 

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use quartet_client::{
     about::RESTORED_FILE,
     backup::{
-        self, BACKUP_FILE, Chosen, RESTORE_FILE, Report, Restore, RestoreReport,
+        self, Chosen, RESTORE_FILE, Report, Restore, RestoreReport, options,
         standby::{self, Promotion, Standby},
     },
     database::{InstanceState, REACHABILITY_PATH},
@@ -147,7 +147,7 @@ async fn a_standby_is_quiet_and_takes_backups_only_after_its_promotion() {
     }
     assert_eq!((site.status("replayedUntil"), site.status("completedAt")), (json!(until), Value::Null));
     assert!(site.0.ctx.metrics.text().unwrap().contains(&format!("}} {}", until.as_second())));
-    assert_eq!((site.0.condition("BackedUp"), site.0.file(BACKUP_FILE)), (String::new(), None));
+    assert_eq!((site.0.condition("BackedUp"), site.0.file(options::FILE)), (String::new(), None));
     assert_eq!(site.0.all("/data-"), claims);
 
     site.edit(json!({"backup": null})).await;
@@ -159,7 +159,7 @@ async fn a_standby_is_quiet_and_takes_backups_only_after_its_promotion() {
     site.set_state(InstanceState::Primary);
     site.settle().await;
     site.assert("Ready", "AllMembersReady");
-    assert!(site.0.file(BACKUP_FILE).is_some());
+    assert!(site.0.file(options::FILE).is_some());
     assert!(site.0.notes("Promoted")[0].contains(&format!("all writes until {until}")));
     assert_eq!(site.warnings(), Vec::<Value>::new());
 }
@@ -189,10 +189,7 @@ async fn a_standby_is_ready_only_with_a_recent_point_that_its_members_confirm() 
         site.edit(spec).await;
         site.assert("Degraded", "StandbyBehind");
     }
-    site.0.answers.lock().unwrap().remove(standby::PATH);
-    site.edit(json!({"paused": false})).await;
-    site.assert("Ready", "ImageTooOld: demo-router-0");
-    site.edit(json!({"hibernated": true})).await;
+    site.edit(json!({"paused": false, "hibernated": true})).await;
     site.assert("Ready", "Hibernating");
 }
 
@@ -258,7 +255,7 @@ async fn a_promotion_is_recorded_first_and_needs_no_secret_despite_crashes() {
 async fn created_again_on_its_volumes_a_standby_follows_or_stays_promoted() {
     let site = Site::following().await;
     let file = site.file();
-    site.0.about.lock().unwrap().about.restored = site.0.file(RESTORED_FILE);
+    site.0.tell_about("restored", json!(site.0.file(RESTORED_FILE)));
     for restore in [json!({"follow": null}), Value::Null] {
         site.recreate(false);
         site.edit(json!({"restore": restore})).await;

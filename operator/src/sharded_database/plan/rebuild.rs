@@ -48,7 +48,7 @@ pub(super) fn step(
     if lost.is_none() && !is_under_way(status) {
         return usual;
     }
-    let of_shard = |(number, shard)| wait_for_shard(status, valid, view, number, shard);
+    let of_shard = |(number, shard)| wait_for_shard(status, valid, number, shard);
     let waiting = wait_for_routers(view).or_else(|| (0..).zip(&seen.shards).find_map(of_shard));
     match (waiting, lost) {
         (Some(waiting), _) => waiting,
@@ -115,13 +115,7 @@ fn wait_for_routers(view: &ClusterView<'_>) -> Option<Plan> {
     Some(restarting.deleting(rollout::restart(pod)))
 }
 
-fn wait_for_shard(
-    status: &ShardedDatabaseStatus,
-    valid: &Valid,
-    view: &ClusterView<'_>,
-    number: u16,
-    shard: &Shard,
-) -> Option<Plan> {
+fn wait_for_shard(status: &ShardedDatabaseStatus, valid: &Valid, number: u16, shard: &Shard) -> Option<Plan> {
     if valid.standby.is_some() {
         // Its data is on the first instance, which reports Empty until a topology tells it to continue.
         return None;
@@ -151,13 +145,7 @@ fn wait_for_shard(
         );
         return Some(Plan::wait(Reason::DataLost, message).after(IDLE));
     }
-    let is_old = view.seen.reports.values().any(|report| report.version.starts_with("0.1."));
-    (is_old && shard.reports.values().any(is_empty)).then(|| {
-        rebuilding(&format!(
-            "an instance of {set} is empty, and routers of version 0.1 could choose a stale replica. Update \
-             spec.router.image."
-        ))
-    })
+    None
 }
 
 fn give_up(status: &ShardedDatabaseStatus, cluster: &String) -> Plan {

@@ -62,10 +62,7 @@ fn a_damaged_primary_is_switched_over_only_to_a_streaming_replica_without_damage
     assert!(positions.is_sorted(), "{first}");
 
     let stalled = Finding::new(FindingKind::ReplicaStalled, "a cause");
-    let of_older_version = FindingsReport::default();
-    for findings in
-        [None, Some(of_older_version), Some(FindingsReport::new(vec![stalled], Some(String::new())))]
-    {
+    for findings in [None, Some(FindingsReport::new(vec![stalled], Some(String::new())))] {
         let status =
             reported(&world, FindingKind::DataDamaged, &[PRIMARY], |replica| replica.findings = findings);
         assert_keeps_the_volume(&advice(&status));

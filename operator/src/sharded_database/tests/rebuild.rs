@@ -122,7 +122,6 @@ fn the_rebuild_waits_for_every_router_and_instance_and_for_data_in_every_shard()
     waits(&mut cluster, Reason::RebuildingTopology, "waiting for store-shard-1-1");
     cluster.own.state.clone_from(&shards);
     cluster.own.state[0].reports.get_mut(&1).unwrap().state = InstanceState::Empty;
-    waits(&mut cluster, Reason::RebuildingTopology, "routers of version 0.1");
     cluster.own.state[0].reports.get_mut(&0).unwrap().state = InstanceState::Empty;
     waits(&mut cluster, Reason::DataLost, "all instances of store-shard-0");
     cluster.own.state = shards;

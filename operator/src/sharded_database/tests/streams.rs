@@ -4,7 +4,6 @@ use quartet_client::additions;
 use quartet_client::streams::SlotsReport;
 
 use super::*;
-use crate::members::support::Support;
 
 const REPLICA: u16 = 0;
 const PRIMARY: u16 = 1;
@@ -21,7 +20,6 @@ fn keeping() -> (ShardedDatabase, Observed) {
 
     let report = slots(&json!({"isKept": true, "slots": {"orders": "usable"}, "electable": {"0": true}}));
     seen.streams.reports = vec![[(0, report.clone()), (1, report)].into(); 2];
-    seen.streams.support = Support::All;
     (store, seen)
 }
 
@@ -33,20 +31,10 @@ fn protected(store: &ShardedDatabase, seen: &Observed) -> Option<String> {
 }
 
 #[test]
-fn the_members_get_the_field_only_while_all_know_it() {
-    let (store, mut seen) = keeping();
-    for (support, is_on) in [
-        (Support::Unknown, false),
-        (Support::Lacking("store-router-2".into()), false),
-        (Support::All, true),
-        (Support::Unknown, true),
-        (Support::Lacking("store-router-2".into()), false),
-    ] {
-        seen.streams.support = support.clone();
-        let passwords = secret(&planned(&store, &seen), "store-passwords");
-        assert_eq!(passwords.data.as_ref().unwrap().contains_key(additions::FILE), is_on, "{support:?}");
-        seen.own_secrets.insert("store-passwords".into(), passwords);
-    }
+fn the_members_get_the_field() {
+    let (store, seen) = keeping();
+    let passwords = secret(&planned(&store, &seen), "store-passwords");
+    assert_eq!(text(&passwords, additions::FILE), r#"{"keepChangeStreams":true}"#);
 }
 
 #[test]

@@ -1,38 +1,25 @@
 //! Restricted users, connection Secrets, and routers that cannot serve.
 
 use quartet_client::additions::{self, Additions};
-use quartet_client::rights::{self, Level, UserRights};
+use quartet_client::rights::{self, Access, UserAccess};
 
 use super::*;
 use crate::sharded_database::settings::config_map;
 
 #[test]
-fn older_members_get_no_restricted_user_and_no_unknown_field() {
-    let users = json!([{"name": "analyst", "database": "app", "access": "READONLY"}, {"name": "app", "database": "app"}]);
+fn only_the_additions_have_the_users_who_are_no_plain_owners() {
+    let users = json!([{"name": "analyst", "database": "app", "access": "READONLY"}, {"name": "app", "database": "app"},
+        {"name": "cdc", "database": "app", "replication": true}]);
     let store = store(&json!({"users": users, "failover": {"leaseDuration": "10 s"}}));
     let files = config_map(&ShardedDatabases::restore(&store, &inputs(0)).unwrap(), None).data.unwrap();
     assert!(files.values().all(|file| !file.contains("analyst")));
     let settings: quartet_client::database::Settings = serde_json::from_str(&files["settings.json"]).unwrap();
     assert_eq!(settings.parameters["quartet.lease_ms"], "10000");
     let passwords = secret(&planned(&store, &nothing(2)), "store-passwords");
-    let all: UserRights = serde_json::from_str(&text(&passwords, rights::FILE)).unwrap();
-    assert_eq!((all.len(), all["analyst"].access), (1, Level::ReadOnly));
-}
-
-#[test]
-fn a_granted_user_is_in_no_file_that_older_members_read() {
-    let users = json!([{"name": "visitor", "database": "app", "access": "granted", "replication": true}, {"name": "app", "database": "app"}]);
-    let store = store(&json!({"users": users}));
-    let files = config_map(&ShardedDatabases::restore(&store, &inputs(0)).unwrap(), None).data.unwrap();
-    assert!(files.values().all(|file| !file.contains("visitor")));
-
-    let passwords = secret(&planned(&store, &nothing(2)), "store-passwords");
-    assert!(!passwords.data.as_ref().unwrap().contains_key(rights::FILE));
-    let added = Additions::parse(&text(&passwords, additions::FILE)).unwrap();
-    assert_eq!(
-        added.users["visitor"].known(),
-        Some(&rights::UserAccess::new("app", rights::Access::Granted, true))
-    );
+    let all = Additions::parse(&text(&passwords, additions::FILE)).unwrap().users;
+    assert!(all.keys().eq(["analyst", "cdc"]));
+    assert_eq!(all["analyst"].known(), Some(&UserAccess::new("app", Access::ReadOnly, false)));
+    assert_eq!(all["cdc"].known(), Some(&UserAccess::new("app", Access::Owner, true)));
 }
 
 #[test]
@@ -57,7 +44,6 @@ fn extra_rights_leave_the_entries_that_a_released_router_reads_as_they_are() {
     assert_eq!(owned, [("app", Some("app")), ("app", Some("test"))]);
 
     let (before, after) = (passwords(plain), passwords(extended));
-    assert_eq!(text(&after, rights::FILE), text(&before, rights::FILE));
     let [before, after] = [before, after].map(|it| Additions::parse(&text(&it, additions::FILE)).unwrap());
     assert_eq!(after.users, before.users);
     assert_eq!(after.extra_rights_of("web"), rights::ExtraRights::new("app", &["test".into()], true));

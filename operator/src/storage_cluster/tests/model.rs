@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Condition};
 use quartet_client::{
     admin::Peer,
-    storage::admin::{self, StorageReport, THREE_OF_FOUR_LEVEL, VOTERS_MAX, Warnings},
+    storage::admin::{self, StorageReport, VOTERS_MAX, Warnings},
 };
 use quartet_crds::{
     raft::Operation,
@@ -28,12 +28,11 @@ const COPIES: u64 = 6;
 pub(crate) struct Storage;
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct State {
     pub(super) report: StorageReport,
-    /// UIDs of the pods with a version that cannot move copies.
-    pub(super) old: BTreeSet<String>,
-    /// UIDs of the pods with a version that reports no refill, and needs a vote as the fourth member.
-    pub(super) released: BTreeSet<String>,
+    /// The volumes are of a release in which all members voted.
+    pub(super) all_voted: bool,
     pub(super) files: Files,
     /// Copies do not move.
     pub(super) stalled: bool,
@@ -60,18 +59,17 @@ impl OnRaft for Storage {
         admin::voters(members)
     }
 
-    fn serves_as_learner(cluster: &Cluster, ordinal: u16, voters: &[Peer]) -> bool {
-        let is_spare = ordinal == 3 && is_new(cluster, 3) && voters.iter().all(|voter| voter.ordinal < 3);
+    fn serves_as_learner(ordinal: u16, voters: &[Peer]) -> bool {
+        let is_spare = ordinal == 3 && voters.iter().all(|voter| voter.ordinal < 3);
         ordinal >= VOTERS_MAX || is_spare
     }
 
     fn seen(cluster: &Cluster, mut members: raft::Observed) -> Observed {
         let state = &cluster.own.state;
-        let is_old = |ordinal| cluster.pods.get(&ordinal).is_some_and(|pod| state.old.contains(&pod.uid));
-        let leader = leader(cluster).filter(|leader| !is_old(*leader) && !state.unreported);
+        let leader = leader(cluster).filter(|_| !state.unreported);
         if let Some(report) = leader.and_then(|leader| members.reports.get_mut(&leader)) {
             report.storage = Some(StorageReport {
-                upgraded: is_upgraded(cluster),
+                upgraded: true,
                 under_replicated: state.report.under_replicated + state.files.queued(),
                 ..state.files.counted(state.report.clone())
             });
@@ -82,11 +80,8 @@ impl OnRaft for Storage {
         let refills = listed
             .filter_map(|pod| members.reports.get(&names::ordinal(Self::NAME, pod)?))
             .filter(|_| self::leader(cluster).is_some())
-            .map(|it| (it.ordinal, is_new(cluster, it.ordinal).then(|| state.files.refill(it))))
+            .map(|it| (it.ordinal, state.files.refill(it)))
             .collect();
-        let level = |ordinal: u16| if is_new(cluster, ordinal) { THREE_OF_FOUR_LEVEL } else { 2 };
-        let asked = members.reports.keys().filter(|_| cluster.pods.len() == 4);
-        let levels = asked.map(|ordinal| (*ordinal, level(*ordinal))).collect();
 
         let (own_secrets, mysql_secrets) = (cluster.secrets.clone(), state.mysql_secrets.clone());
         Observed {
@@ -97,10 +92,7 @@ impl OnRaft for Storage {
             zones: state.zones.clone(),
             warnings: state.warnings.clone(),
             refills,
-            reached_copies: leader
-                .filter(|leader| is_new(cluster, *leader))
-                .and(state.files.reached_copies()),
-            levels,
+            reached_copies: leader.and(state.files.reached_copies()),
         }
     }
 
@@ -113,7 +105,6 @@ impl OnRaft for Storage {
             Call::Raft(call) => return cluster.call(call),
             Call::Arrange { leader, command } => (*leader, command),
         };
-        assert!(is_upgraded(cluster), "earlier versions do not know this command");
         if leader(cluster) == Some(to) && command.expected_layout == cluster.own.state.report.layout {
             let report = &mut cluster.own.state.report;
             (report.layout, report.members) = (report.layout + 1, Some(command.members));
@@ -147,7 +138,7 @@ impl OnRaft for Storage {
                 .filter(|claim| claim.object.metadata.deletion_timestamp.is_none());
             assert!(claim.is_some(), "the volume of member {ordinal} was deleted while it holds copies");
         }
-        for group in cluster.own.clusters.values().flatten().filter(|_| cluster.own.state.old.is_empty()) {
+        for group in cluster.own.clusters.values().flatten().filter(|_| !cluster.own.state.all_voted) {
             // A recovery can begin with a learner, which votes until the others do.
             let most = usize::from(VOTERS_MAX)
                 + usize::from(cluster.resource.spec.recovery.bootstrap_from.is_some());
@@ -158,15 +149,6 @@ impl OnRaft for Storage {
 
 fn leader(cluster: &Cluster) -> Option<u16> {
     Some(cluster.own.clusters.values().flatten().next()?.leader?.ordinal)
-}
-
-fn is_new(cluster: &Cluster, ordinal: u16) -> bool {
-    let State { old, released, .. } = &cluster.own.state;
-    cluster.pods.get(&ordinal).is_some_and(|pod| !old.contains(&pod.uid) && !released.contains(&pod.uid))
-}
-
-fn is_upgraded(cluster: &Cluster) -> bool {
-    cluster.pods.values().all(|pod| !cluster.own.state.old.contains(&pod.uid))
 }
 
 fn members(cluster: &Cluster) -> BTreeSet<u16> {

@@ -299,7 +299,6 @@ fn pods_that_are_evicted_as_soon_as_the_budget_allows_never_take_the_last_copy()
             1 => growing((3, copies - 1), (members, copies)),
             _ => with_files(members, copies.into()),
         };
-        let is_released = members != 4 && next(3) == 0;
         let (mut evictions, mut late_until) = (0, 0);
 
         for _ in 0..2000 {
@@ -324,11 +323,8 @@ fn pods_that_are_evicted_as_soon_as_the_budget_allows_never_take_the_last_copy()
             if cluster.second >= late_until {
                 cluster.cut.clear();
             }
-            cluster.own.state.unreported = !is_released && next(8) == 0;
+            cluster.own.state.unreported = next(8) == 0;
             cluster.tick();
-            if is_released {
-                cluster.own.state.released = uids(&cluster).into_iter().collect();
-            }
             cluster.reconcile(usize::try_from(next(40)).unwrap());
         }
         assert!(evictions > 8, "seed {seed}: the budget stays closed: {:?}", cluster.status().refill);

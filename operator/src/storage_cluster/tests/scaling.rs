@@ -17,10 +17,10 @@ fn voters(cluster: &Cluster) -> usize {
     cluster.status().members.iter().filter(|member| member.voter).count()
 }
 
-/// A cluster of the version that cannot move copies. All its members vote.
-fn old(members: i32) -> Cluster {
+/// A cluster on the volumes of 0.1.0, in which all members vote.
+fn all_voting(members: i32) -> Cluster {
     let mut cluster = cluster().scaled(members).settled();
-    cluster.own.state.old = cluster.pods.values().map(|pod| pod.uid.clone()).collect();
+    cluster.own.state.all_voted = true;
     cluster.own.state.report.members = None;
     for group in cluster.own.clusters.values_mut().flatten() {
         let now = &mut group.configuration;
@@ -74,12 +74,11 @@ fn the_end_of_a_replacement_does_not_make_a_shrinking_cluster_ready() {
 }
 
 #[test]
-fn seven_voters_become_five_after_the_upgrade() {
-    let mut cluster = old(7).wiped(5).settled();
-    assert!(cluster.is_settled() && voters(&cluster) == 7);
-    cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
-    cluster.settle();
-    assert!(cluster.is_of(7) && voters(&cluster) == 5);
+fn seven_voters_become_five_and_four_become_three() {
+    for (members, expected) in [(7, 5), (4, 3)] {
+        let cluster = all_voting(members).settled();
+        assert!(cluster.is_of(members.try_into().unwrap()) && voters(&cluster) == expected);
+    }
 }
 
 #[test]
@@ -89,24 +88,6 @@ fn four_members_survive_the_loss_of_the_zone_with_the_first_and_the_last() {
         assert!(cluster.is_of(4) && voters(&cluster) == 3);
         assert_eq!(cluster.cut(0).cut(3).later().condition(Type::Available).0, "True");
     }
-}
-
-#[test]
-fn four_voters_become_three_when_all_members_are_new() {
-    let mut cluster = cluster().scaled(4).settled();
-    cluster.own.state.released = cluster.pods.values().map(|pod| pod.uid.clone()).collect();
-    cluster.settle();
-    assert!(cluster.is_settled() && voters(&cluster) == 4);
-
-    cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
-    while cluster.pods.values().any(|pod| cluster.own.state.released.contains(&pod.uid)) {
-        let groups = cluster.own.clusters.values().flatten();
-        assert_eq!(groups.map(|group| group.configuration.voters.len()).sum::<usize>(), 4);
-        assert!(cluster.second < 1_001_000, "{}", cluster.plan());
-        cluster.rounds(1);
-    }
-    cluster.settle();
-    assert!(cluster.is_of(4) && voters(&cluster) == 3);
 }
 
 #[test]
@@ -160,12 +141,8 @@ fn scaling_down_does_not_wait_for_a_rolling_update_that_waits_for_copies() {
 }
 
 #[test]
-fn an_upgrade_does_not_wait_for_scaling_down_that_needs_it() {
-    let mut cluster = old(7).scaled(3);
-    cluster.rounds(60);
-    assert!(cluster.pods.len() == 7 && cluster.plan().message.contains("spec.image"), "{}", cluster.plan());
-    cluster.change(|spec| spec.image = Some("quartet/node:2".to_owned()));
-    assert!(cluster.settled().is_of(3));
+fn seven_voters_can_be_scaled_down() {
+    assert!(all_voting(7).scaled(3).settled().is_of(3));
 }
 
 #[test]

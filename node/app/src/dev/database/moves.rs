@@ -1,6 +1,5 @@
 //! Moves the data when `dev` is started on it with a changed spec, as the operator does.
 
-use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -100,14 +99,9 @@ impl Record {
     }
 
     pub(super) fn save(&self, data: &Path) -> anyhow::Result<()> {
-        let (file, new) = (data.join(FILE), data.join(FILE).with_extension("new"));
-        let save = || {
-            let mut open = std::fs::File::create(&new)?;
-            open.write_all(&serde_json::to_vec(self)?)?;
-            open.sync_all()?;
-            std::fs::rename(&new, &file)
-        };
-        save().with_context(|| format!("cannot write {}", file.display()))
+        let file = data.join(FILE);
+        quartet_supervise::state::write(&file, &serde_json::to_vec(self)?)
+            .with_context(|| format!("cannot write {}", file.display()))
     }
 
     pub(super) fn requests(&self, spec: &Spec, wanted: &Layout) -> Requests {
@@ -214,7 +208,7 @@ impl Shards {
             return Ok(false);
         };
         let report = self.mover.import_report().unwrap_or_default();
-        let phase = report.progress.phase;
+        let phase = report.phase;
         let is_held =
             !self.mover.import_accepted().pending(&report.differences.unwrap_or_default()).is_empty();
         if phase == import::Phase::Done {

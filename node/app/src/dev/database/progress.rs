@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quartet_client::import::{Accepted, Difference, Phase, Report};
+use quartet_client::import::{Accepted, Difference, Phase};
 use quartet_client::preview::Preview;
 use quartet_input::terminal;
 use quartet_router::Mover;
@@ -19,9 +19,9 @@ pub(super) struct Printer {
 impl Printer {
     /// Prints what is new.
     pub(super) fn update(&mut self, mover: &Mover) {
-        if let Some(Report { progress, differences, .. }) = mover.import_report() {
-            if let Some(differences) = differences {
-                self.print_differences(&differences, &mover.import_accepted(), progress.phase == Phase::Done);
+        if let Some(progress) = mover.import_report() {
+            if let Some(differences) = &progress.differences {
+                self.print_differences(differences, &mover.import_accepted(), progress.phase == Phase::Done);
             }
 
             let now = (progress.phase, progress.message.clone());

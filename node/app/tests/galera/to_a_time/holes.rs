@@ -117,7 +117,7 @@ async fn a_healthy_archive_raises_nothing() {
             "retention" => {
                 let member = life.cluster.admin((writer + 1) % 3);
                 bucket::back_up(&member, &life.target).await.unwrap();
-                assert_eq!(bucket::checked(&member).await.report.catalog.unwrap().backups.len(), 1);
+                assert_eq!(bucket::checked(&member).await.catalog.unwrap().backups.len(), 1);
             }
             // A gateway's 404 proves nothing either.
             _ => {

@@ -31,7 +31,7 @@ pub(super) async fn backdate_expiry(cluster: &Folder, minutes: i64) {
 
 /// Chooses the router for the checks, as the operator does. The first time, that begins a round of retention.
 pub(super) async fn run_retention(router: &MemberClient) {
-    router.checked_backups(Some(true)).await.unwrap();
+    router.checked_backups(true).await.unwrap();
     assert_eq!(checked(router).await.checks.retention_error, None);
 }
 

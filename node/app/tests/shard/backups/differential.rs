@@ -57,7 +57,7 @@ impl Setup {
 
     fn set_full_every(&mut self, period: Duration) {
         let mut settings = Additions::default();
-        settings.set_full_every(Some(period));
+        settings.full_every_seconds = Some(period.as_secs());
         write(&self.cluster.folder.path().join(additions::FILE), &json!(settings));
 
         self.target.revision.push('1');

@@ -69,7 +69,7 @@ impl Setup {
 
     /// Newest first.
     async fn listed(&self) -> Vec<String> {
-        checked(&self.admin()).await.report.catalog.unwrap().backups.into_iter().map(|it| it.name).collect()
+        checked(&self.admin()).await.catalog.unwrap().backups.into_iter().map(|it| it.name).collect()
     }
 
     async fn names(&self, part: &str) -> Vec<String> {
@@ -166,12 +166,12 @@ async fn backups_go_on_with_a_new_token_lost_answers_and_refused_deletes() {
     assert!(refused.contains("AccessDenied"), "{refused}");
     assert_eq!(setup.listed().await, [&*third, &*second, &*first]);
 
-    // As when a router of version 0.1 asks for retention.
+    // Retention removes nothing while it cannot read the backups that it must keep.
     let (_, stanza, base) = setup.details(&third).await;
     let store = Store::new(&Folder::open(&target.s3).unwrap().child("old"), &stanza);
     bucket.rules().always = Some(("pgbackrest/backup/".into(), Fault::TooManyRequests));
     bucket.rules().refuses_deletes = false;
-    store.keep(&[base.label]).await.unwrap_err();
+    store.keep_bases(&[base.label]).await.unwrap_err();
     assert_eq!(setup.names("backup.manifest.copy").await.len(), 3);
     bucket.rules().always = None;
     // New settings end the pause between two attempts, which has grown.

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use quartet_client::additions;
-use quartet_client::import::{Difference, FILE, Phase, Progress, Report, Request, Source};
-use quartet_client::rights::{self, Access, UserAccess};
+use quartet_client::additions::{self, Additions};
+use quartet_client::import::{Difference, FILE, Phase, Progress, Request, Source};
+use quartet_client::rights::{Access, UserAccess};
 use quartet_test_support::installed::run;
 use quartet_test_support::{Postgres, Server, WAIT_TIMEOUT, random, sized, until, within};
 use serde_json::{Value, json};
@@ -124,38 +124,31 @@ impl Import {
     /// The users beside `app`.
     fn set_users(&self, users: &[(&str, Access)]) {
         let mut owners = vec!["app"];
+        let mut added = Additions::default();
         for (name, access) in users {
+            added.add_user(name, UserAccess::new("app", *access, false));
             std::fs::write(self.cluster.folder.path().join("passwords").join(name), "secret").unwrap();
             if *access == Access::Owner {
                 owners.push(name);
             }
         }
 
-        let all =
-            users.iter().map(|(name, access)| ((*name).to_owned(), UserAccess::new("app", *access, false)));
-        let (released, added) = rights::split(all);
         edit(&self.cluster, &format!("passwords/{}", additions::FILE), |all| {
             all["users"] = json!(added.users);
         });
-        edit(&self.cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
         edit(&self.cluster, "sharding.json", |settings| settings["users"] = json!(owners));
         let owners = owners.iter().map(|name| json!({"name": name, "database": "app"}));
         edit(&self.cluster, "database-0.json", |settings| settings["users"] = owners.collect());
     }
 
     pub(crate) async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
-        self.until_report(|report| holds(&report.progress)).await.progress
-    }
-
-    pub(crate) async fn until_report(&self, holds: impl Fn(&Report) -> bool) -> Report {
         let routers: Vec<_> =
             self.cluster.routers.iter().map(quartet_test_support::sharded::Router::admin).collect();
         let mut last = None;
         let found = within(3 * WAIT_TIMEOUT, async || {
             let reports =
-                futures::future::join_all(routers.iter().map(async |it| it.import_report().await.ok()?))
-                    .await;
-            last = reports.into_iter().flatten().max_by_key(|it| it.progress.phase);
+                futures::future::join_all(routers.iter().map(async |it| it.import().await.ok()?)).await;
+            last = reports.into_iter().flatten().max_by_key(|it| it.phase);
             last.clone().filter(&holds)
         });
         found.await.unwrap_or_else(|| panic!("{last:#?}"))
@@ -168,9 +161,9 @@ impl Import {
         loop {
             let is_new =
                 |difference: &Difference| difference.blocking && !accepted.contains(&difference.name);
-            let has_ended = |report: &Report| matches!(report.progress.phase, Phase::Done | Phase::Failed);
+            let has_ended = |report: &Progress| matches!(report.phase, Phase::Done | Phase::Failed);
             let report = self
-                .until_report(|report| has_ended(report) || report.differences.iter().flatten().any(is_new))
+                .until(|report| has_ended(report) || report.differences.iter().flatten().any(is_new))
                 .await;
 
             let pending: Vec<_> = report
@@ -181,7 +174,7 @@ impl Import {
                 .map(|it| it.name.as_str())
                 .collect();
             if has_ended(&report) {
-                assert!(report.progress.phase == Phase::Done && pending.is_empty(), "{report:#?}");
+                assert!(report.phase == Phase::Done && pending.is_empty(), "{report:#?}");
                 return report.differences.unwrap();
             }
             self.accept(&pending);

@@ -1,6 +1,6 @@
 //! Access levels and change streams in a move.
 
-use quartet_client::rights::Level::{Owner, ReadOnly, ReadWrite};
+use quartet_client::rights::Access::{Owner, ReadOnly, ReadWrite};
 use serde_json::json;
 
 use super::operator::Move;

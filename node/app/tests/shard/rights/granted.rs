@@ -71,7 +71,7 @@ async fn a_granted_user_keeps_what_sql_gave_and_nothing_of_an_earlier_level() {
     })
     .await;
     session(&cluster, OWNER).await;
-    let mut unknown = cluster.routers[0].admin().description().await.unwrap().unknown_settings;
+    let mut unknown = cluster.routers[0].admin().about().await.unwrap().unknown_settings;
     unknown.sort();
     assert_eq!(unknown, ["future", "users.web.validUntil"]);
 

@@ -11,8 +11,8 @@ mod recorder;
 mod row_security;
 mod sessions;
 
-use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
-use quartet_client::rights::{Access, ExtraRights};
+use quartet_client::rights::Access::{self, Owner, ReadOnly, ReadWrite};
+use quartet_client::rights::ExtraRights;
 use quartet_test_support::until;
 use serde_json::json;
 use tokio_postgres::Client;
@@ -21,7 +21,7 @@ use super::cluster::{Cluster, Layout};
 use super::instance::Instance;
 use super::users::{edit, set_levels, set_rights, set_users};
 
-const LEVELS: [Level; 3] = [Owner, ReadWrite, ReadOnly];
+const LEVELS: [Access; 3] = [Owner, ReadWrite, ReadOnly];
 const OWNER: &str = "app";
 const WRITER: &str = "second-user";
 const READER: &str = "cdc";
@@ -40,22 +40,17 @@ fn two_shards() -> Cluster {
 
 /// Adds a fourth user.
 fn with_granted(cluster: &Cluster) {
-    let users = [
-        (OWNER, Access::Owner),
-        (WRITER, Access::ReadWrite),
-        (READER, Access::ReadOnly),
-        (GRANTED, Access::Granted),
-    ];
+    let users = [(OWNER, Owner), (WRITER, ReadWrite), (READER, ReadOnly), (GRANTED, Access::Granted)];
     set_users(cluster, &users);
 }
 
 /// Sets the three users with their [`LEVELS`], and a reader who may be a monitor.
 fn with_monitor(cluster: &Cluster, is_monitor: bool) {
     let users = [
-        (OWNER, Access::Owner, ExtraRights::default()),
-        (WRITER, Access::ReadWrite, ExtraRights::default()),
-        (READER, Access::ReadOnly, ExtraRights::default()),
-        (MONITOR, Access::ReadOnly, ExtraRights::new("app", &[], is_monitor)),
+        (OWNER, Owner, ExtraRights::default()),
+        (WRITER, ReadWrite, ExtraRights::default()),
+        (READER, ReadOnly, ExtraRights::default()),
+        (MONITOR, ReadOnly, ExtraRights::new("app", &[], is_monitor)),
     ];
     set_rights(cluster, &users);
 }

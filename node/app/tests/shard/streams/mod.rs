@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quartet_client::database::Mode;
-use quartet_client::rights::Level::{Owner, ReadOnly};
+use quartet_client::rights::Access::{Owner, ReadOnly};
 use quartet_test_support::{Server, free_ports, until, until_true};
 
 use super::cluster::{Cluster, Layout};

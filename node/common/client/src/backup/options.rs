@@ -1,13 +1,12 @@
-//! Settings of backups that members of version 0.4.0 do not know.
+//! The target of backups with all its options, as the operator writes it.
 //!
-//! Such a member would ignore them. So the [`FILE`] has the whole target, and replaces [`BACKUP_FILE`](super::BACKUP_FILE)
-//! for the members that read it. The others get [`ExtendedTarget::for_released`].
+//! A member prefers the [`FILE`] to [`BACKUP_FILE`](super::BACKUP_FILE), which has no options.
 
 use serde::{Deserialize, Serialize};
 
 use super::Target;
 
-/// Contains an [`OptionsFile`]. It is missing while all options have their defaults.
+/// Contains an [`OptionsFile`].
 pub const FILE: &str = "backup-options.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,14 +44,6 @@ pub struct RequestStyle {
     /// The value of the header `x-amz-server-side-encryption`.
     pub encryption: Option<String>,
     pub kms_key_id: Option<String>,
-}
-
-impl ExtendedTarget {
-    /// Settings with which a member that ignores the options does no harm. None if it must not use the bucket.
-    pub fn for_released(&self) -> Option<Target> {
-        let keep = if self.options.keep_for_seconds.is_some() { u16::MAX } else { self.target.keep };
-        (self.options.requests == RequestStyle::default()).then(|| Target { keep, ..self.target.clone() })
-    }
 }
 
 impl From<Target> for ExtendedTarget {

@@ -46,25 +46,12 @@ pub struct StandbyReport {
     pub problem: Option<String>,
     /// Which instance does not answer or has not begun, as during a restart.
     pub waiting: Option<String>,
-}
-
-/// The whole answer of a router.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PromotionReport {
-    #[serde(flatten)]
-    pub standby: StandbyReport,
     /// Why the promotion has not caught up with the bucket.
-    #[serde(default)]
     pub left_behind: Option<String>,
 }
 
 impl MemberClient {
     pub async fn standby(&self) -> Result<StandbyReport, AdminError> {
-        self.ask(PATH).await
-    }
-
-    pub async fn promotion(&self) -> Result<PromotionReport, AdminError> {
         self.ask(PATH).await
     }
 }

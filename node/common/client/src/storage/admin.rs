@@ -18,8 +18,6 @@ use crate::admin::{AdminError, MemberClient};
 pub const MEMBERS_MAX: u16 = 32;
 /// Members with this ordinal or a higher one hold copies and serve clients, but stay learners of the naming service.
 pub const VOTERS_MAX: u16 = 5;
-/// From this [level](crate::about::About::level) on, the last of four members is ready without a vote.
-pub const THREE_OF_FOUR_LEVEL: u32 = 3;
 
 /// How many of so many members vote: those with the lowest ordinals. Four voters would tolerate no more failures than
 /// three, and two of them share one of three zones.
@@ -31,7 +29,7 @@ pub fn voters(members: u16) -> u16 {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageReport {
-    /// False while a member has a version without S3 and [`Arrange`].
+    /// False until the log has reached the level with S3 and [`Arrange`].
     pub upgraded: bool,
     /// Increases with each change of the members that hold copies.
     pub layout: u64,
@@ -111,17 +109,15 @@ pub struct Growth {
 }
 
 impl MemberClient {
-    /// Ask the leader. Older versions answer 404.
+    /// Ask the leader.
     pub async fn growth(&self) -> Result<Growth, AdminError> {
         self.ask("/v1/storage/growth").await
     }
 
-    /// The answer is 404 if the member or its leader has an older version.
     pub async fn refill(&self) -> Result<Refill, AdminError> {
         self.ask("/v1/storage/refill").await
     }
 
-    /// Older versions answer 404.
     pub async fn storage_warnings(&self) -> Result<Warnings, AdminError> {
         self.ask("/v1/storage/warnings").await
     }

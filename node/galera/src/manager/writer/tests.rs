@@ -12,7 +12,7 @@ struct Member {
     is_frozen: bool,
     /// Its causal reads do not end.
     lags: bool,
-    /// It is a candidate of 0.7.0, which accepts clients without waiting for its turn.
+    /// Remove after 0.8: it is a candidate of 0.7.0, which accepts clients without waiting for its turn.
     is_released: bool,
 }
 

@@ -46,7 +46,7 @@ impl Unreplicated {
         for peer in self.client.peers.now() {
             let address = peer.address.ok_or("a member has no address")?;
             let other = self.client.post::<String>(address, PATH, table, READ_TIMEOUT).await?;
-            if other.as_ref() != Some(&own) {
+            if other != own {
                 return Ok(false);
             }
         }

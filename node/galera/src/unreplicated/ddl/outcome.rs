@@ -231,7 +231,7 @@ impl Unreplicated {
         Ok(found == Some(true))
     }
 
-    /// The error with which this member must skip the statement. An origin of an earlier release names none.
+    /// The error with which this member must skip the statement.
     pub(super) async fn error_of_origin(&self, id: StatementId) -> Option<Vec<u8>> {
         self.outcomes.record_next(id);
 
@@ -260,8 +260,8 @@ impl Unreplicated {
 
         while let Some(answer) = requests.next().await {
             match answer.ok()? {
-                Ok(Some(Outcome::NotMine) | None) | Err(_) => {}
-                Ok(outcome) => return outcome,
+                Ok(Outcome::NotMine) | Err(_) => {}
+                Ok(outcome) => return Some(outcome),
             }
         }
         None

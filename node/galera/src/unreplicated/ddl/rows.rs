@@ -92,8 +92,8 @@ impl Unreplicated {
 
         let request = Request { table: table.clone(), writes };
         for address in self.other_members()? {
-            let other: Option<Rows> = self.client.post(address, PATH, &request, WRITE_TIMEOUT).await?;
-            if other.ok_or("a member runs an earlier release")?.contents != own.contents {
+            let other: Rows = self.client.post(address, PATH, &request, WRITE_TIMEOUT).await?;
+            if other.contents != own.contents {
                 return Ok(false);
             }
         }
@@ -123,7 +123,7 @@ impl Unreplicated {
         }
 
         let (own, others) = tokio::try_join!(self.all_rows(&request), try_join_all(requests))?;
-        Ok(others.iter().all(|other| other.as_ref() == Some(&own)))
+        Ok(others.iter().all(|other| *other == own))
     }
 
     /// Also answers other members. A table that does not exist counts as empty.
@@ -145,7 +145,7 @@ impl Unreplicated {
         // The table is locked here, so the first other member that answers counts the rows.
         let request = Request { table: table.clone(), writes };
         for address in self.other_members()? {
-            if let Ok(Some(rows)) = self.client.post::<Rows>(address, PATH, &request, WRITE_TIMEOUT).await {
+            if let Ok(rows) = self.client.post::<Rows>(address, PATH, &request, WRITE_TIMEOUT).await {
                 return Ok(rows.count < u64::from(limit));
             }
         }

@@ -3,8 +3,6 @@
 //! This is a two-phase commit, which the follower of shard 0 decides. It proposes the next point, and *counts* it when all
 //! followers have stored it. Followers save each change before they report it. Routers only carry the messages, so these
 //! may be lost, late or repeated.
-//!
-//! Members of version 0.6.0 omit the fields that have a default, and ignore them.
 
 mod next;
 mod promotion;
@@ -61,9 +59,8 @@ pub struct FollowerReport {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Survey {
-    /// Whether all followers have just answered that they have no goal. None if the router never says so.
-    #[serde(default)]
-    pub all_are_empty: Option<bool>,
+    /// Whether all followers have just answered that they have no goal.
+    pub all_are_empty: bool,
 }
 
 /// What a router has heard from the followers.

@@ -91,12 +91,6 @@ impl Store {
         self.bases.child(label).objects().try_any(|object| std::future::ready(object.modified > time)).await
     }
 
-    /// See [`crate::Task::Keep`].
-    pub async fn keep(&self, labels: &[String]) -> Result<(), Error> {
-        let Some(start) = self.keep_bases(labels).await? else { return Ok(()) };
-        self.remove_wal_before(start).await
-    }
-
     /// Removes the other base backups that are older than the newest of these. A differential backup keeps its full one.
     /// Returns where the WAL that they need begins, or None if that is unknown for one of them.
     pub async fn keep_bases(&self, labels: &[String]) -> Result<Option<Lsn>, Error> {
@@ -241,8 +235,9 @@ mod tests {
         store.bases.put("20270101-030000F/bundle/1", "old").await.unwrap();
         store.bases.put("20270102-030000F/backup.manifest", "<html>").await.unwrap();
         store.wal.put(&format!("15-1/0/{}-abc.zst", segment_name(1, 1)), "old").await.unwrap();
-        store.keep(&[]).await.unwrap();
-        store.keep(&["20270102-030000F".into(), "20270103-030000F".into()]).await.unwrap();
+        assert_eq!(store.keep_bases(&[]).await.unwrap(), None);
+        let unreadable = ["20270102-030000F".into(), "20270103-030000F".into()];
+        assert_eq!(store.keep_bases(&unreadable).await.unwrap(), None);
         store.remove_unfinished().await.unwrap_err();
         assert_eq!(cluster.list().try_collect::<Vec<_>>().await.unwrap().len(), 3);
     }

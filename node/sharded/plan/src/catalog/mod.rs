@@ -202,7 +202,6 @@ fn table(relation: &Relation, placement: &Placement) -> Table {
         name: relation.name.clone(),
         columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
         placement: placement.clone(),
-        statement_trigger: statement_triggers.first().map(|trigger| trigger.name.clone()),
         statement_triggers,
         is_guarded: relation.guard.is_some(),
     }

@@ -45,8 +45,6 @@ pub struct Table {
     /// The columns, in table order.
     pub columns: Vec<String>,
     pub placement: Placement,
-    /// The name of the first statement-level trigger, whatever fires it.
-    pub statement_trigger: Option<String>,
     /// They must fire once per statement, and would fire once per shard.
     pub(crate) statement_triggers: Vec<StatementTrigger>,
     /// It has the constraint that rejects rows of other shards.
@@ -54,15 +52,11 @@ pub struct Table {
 }
 
 impl Table {
-    /// Checks that the triggers allow every kind of change on several shards.
-    pub fn check_triggers(&self) -> Result<(), SqlError> {
-        refuse_trigger(self.statement_trigger.as_ref())
-    }
-
     /// Checks that the triggers allow this change of the table on several shards.
     pub fn check_triggers_for(&self, statement: &NodeEnum) -> Result<(), SqlError> {
         let fired = self.statement_triggers.iter().find(|trigger| trigger.is_fired_by(statement));
-        refuse_trigger(fired.map(|trigger| &trigger.name))
+        let Some(StatementTrigger { name, .. }) = fired else { return Ok(()) };
+        Err(multi_shard_error(&format!("the statement-level trigger \"{name}\"")))
     }
 
     /// The shard for a row with this key, as PostgreSQL prints it.
@@ -75,10 +69,6 @@ impl Table {
                 .hint("The table's rule in spec.sharding has no place for this value.")
         })
     }
-}
-
-fn refuse_trigger(name: Option<&String>) -> Result<(), SqlError> {
-    name.map_or(Ok(()), |name| Err(multi_shard_error(&format!("the statement-level trigger \"{name}\""))))
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

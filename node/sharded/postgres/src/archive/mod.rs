@@ -14,8 +14,7 @@ use axum::{Json, Router};
 use prometheus_client::metrics::counter::Counter;
 pub(crate) use push::failed;
 pub(crate) use quartet_archive::history::History;
-use quartet_archive::store::Store;
-use quartet_archive::{Base, Job, PATH, Report, Task, location};
+use quartet_archive::{Base, Job, PATH, Report, location};
 use quartet_backup::{Error, Target};
 use quartet_client::journal::LongTask;
 use quartet_serve::Refusal;
@@ -122,17 +121,12 @@ impl Archiver {
     }
 
     async fn run_job(&self, target: &Target, job: &Job) -> Result<Option<Base>, Error> {
-        let Job { stanza, task, differential, .. } = job;
+        let Job { stanza, differential, .. } = job;
         let cluster = self.options.backups.open(&target.s3)?.child(&target.cluster);
-        match task {
-            Task::BackUp => {
-                let running = self.options.backups.journal().begin(LongTask::Backup, None);
-                let cluster = cluster.counting(&running);
-                let repository = Repository::open(self.instance.clone(), &target.s3, &cluster).await?;
-                repository.back_up(stanza, *differential).await.map(Some)
-            }
-            Task::Keep(labels) => Store::new(&cluster, stanza).keep(labels).await.map(|()| None),
-        }
+        let running = self.options.backups.journal().begin(LongTask::Backup, None);
+        let cluster = cluster.counting(&running);
+        let repository = Repository::open(self.instance.clone(), &target.s3, &cluster).await?;
+        repository.back_up(stanza, *differential).await.map(Some)
     }
 
     async fn pause_after(&self, error: &Error) {

@@ -26,7 +26,7 @@ impl Manager {
             self.streams.awaited = assignment.streams.as_ref().map(|streams| streams.awaited.members.clone());
         }
 
-        let is_wanted = self.parts.inputs.borrow().additions.keeps_change_streams();
+        let is_wanted = self.parts.inputs.borrow().additions.keep_change_streams;
         self.streams.is_off = !is_wanted && assignment.streams.is_none();
         self.streams.has_unwanted_copies =
             self.streams.is_off && probe.role == Role::Standby && probe.has_kept_slots;

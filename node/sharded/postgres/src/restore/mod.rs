@@ -94,7 +94,7 @@ impl Restorer {
         let base = self.of_shard(&details.shards)?.clone();
         let time = chosen_time(&details, &chosen)?;
 
-        // The router has chosen a point if no time was asked for, or if it is of release 0.7.0.
+        // The router has chosen a point if no time was asked for, or if 0.7.0 has begun the restore.
         let is_asked = self.backups().restore().is_some_and(|restore| restore.time == Some(time));
         let is_exact = details.restores_exactly() && (is_asked || !details.has_point(&backup, time).await?);
         let (point, last_commit) = if is_exact {

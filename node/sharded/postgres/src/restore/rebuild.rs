@@ -17,21 +17,14 @@ use crate::wal::SEGMENT_BYTES;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Heard {
     Nothing,
-    /// A router of version 0.6.0 has asked. It stays silent if no shard has a goal.
-    OldRouter,
     AllAreEmpty,
-    Goal {
-        goal: Box<Goal>,
-        all_have_answered: bool,
-    },
+    Goal { goal: Box<Goal>, all_have_answered: bool },
 }
 
 impl Heard {
     pub(super) fn add_survey(&mut self, survey: Survey) {
-        match survey.all_are_empty {
-            Some(true) => *self = Self::AllAreEmpty,
-            None if *self == Self::Nothing => *self = Self::OldRouter,
-            Some(false) | None => {}
+        if survey.all_are_empty {
+            *self = Self::AllAreEmpty;
         }
     }
 
@@ -54,7 +47,7 @@ impl Restorer {
             (Some(record), _) => record.follower.goal,
             (None, Heard::Goal { goal, .. }) => Goal::clone(goal),
             (None, Heard::AllAreEmpty) => newest_goal(chosen, first, &backups).await?,
-            (None, Heard::OldRouter | Heard::Nothing) => first_goal(chosen, &first?).await?,
+            (None, Heard::Nothing) => first_goal(chosen, &first?).await?,
         };
         let (name, details) = self.find_base(&cluster, &backups, &goal, &heard).await?;
 

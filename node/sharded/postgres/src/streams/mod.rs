@@ -83,7 +83,7 @@ impl SlotKeeper {
             };
             let _ = tokio::time::timeout(INTERVAL, changes.wait_for(has_changed)).await;
             status = self.status.borrow().clone();
-            let is_wanted = self.inputs.borrow().additions.keeps_change_streams();
+            let is_wanted = self.inputs.borrow().additions.keep_change_streams;
             let is_used = is_wanted || status.assignment.streams.is_some() || !status.probe.feeds.is_empty();
 
             let report = match status.probe.role {
@@ -165,7 +165,7 @@ impl SlotKeeper {
     /// A standby has them too, so that the others can connect at once after its promotion.
     fn wanted_feeds(&self, kept: Option<&Streams>) -> Vec<u32> {
         let inputs = self.inputs.borrow();
-        let is_wanted = inputs.additions.keeps_change_streams() || kept.is_some();
+        let is_wanted = inputs.additions.keep_change_streams || kept.is_some();
         (0..inputs.settings.instances).filter(|ordinal| is_wanted && *ordinal != self.id.ordinal).collect()
     }
 }

@@ -111,7 +111,7 @@ impl SlotRecords {
     }
 }
 
-/// The record that follows both copies. The role wins a tie, because routers of 0.7.0 change it without a new serial.
+/// The record that follows both copies. The role wins a tie, because routers of 0.7.0 have changed it without a new serial.
 fn next(in_role: &Record, in_topology: &Record, change: impl FnOnce(&Record) -> Record) -> Record {
     // Such a router also gives no serial to a slot that it creates under the name of a dropped one.
     let is_created_again = in_role.serial == 0 && !in_role.origin.is_empty() && in_topology.origin.is_empty();

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
 use quartet_client::additions::{Additions, Entry};
-use quartet_client::rights::{self, UserAccess, UserRights};
+use quartet_client::rights::UserAccess;
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_supervise::files;
 use sha2::{Digest, Sha256};
@@ -47,9 +47,7 @@ impl Users {
 
     /// The users who are no plain owners.
     pub(crate) fn special(&self) -> Result<BTreeMap<String, Entry<UserAccess>>, SqlError> {
-        let released: Option<UserRights> = files::optional(files::json(&self.folder.join(rights::FILE)))
-            .map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))?;
-        Ok(rights::merge(&released.unwrap_or_default(), &self.additions()?))
+        Ok(self.additions()?.users)
     }
 
     /// None for a plain owner or an unknown name. Fails for a user whose settings this version does not understand.

@@ -143,7 +143,7 @@ impl Record {
     }
 
     fn has_same_primary(&self, slot: &Slot, keeper: Option<Keeper>) -> bool {
-        // A router of 0.7.0 records a new history without its writer.
+        // A stored record of 0.7.0 can have a new history without its writer.
         let writer = self.writer.split_once(' ').filter(|(history, _)| *history == slot.history);
         if writer.is_some_and(|(_, incarnation)| incarnation.parse() != Ok(slot.incarnation)) {
             return false;

@@ -6,7 +6,7 @@ use anyhow::Context;
 use quartet_client::additions::{self, Additions};
 use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER};
 use quartet_client::parameters;
-use quartet_client::rights::{self, UserAccess, UserRights};
+use quartet_client::rights::{self, UserAccess};
 use quartet_client::sharding::{self, Reads};
 use quartet_postgres::Inputs;
 use quartet_topology::client::Access;
@@ -59,13 +59,11 @@ impl Spec {
         let passwords = self.users.iter().map(|user| (user.name.clone(), user.password.clone()));
         // Only used within this process.
         let internal = (INTERNAL_USER.to_owned(), access.token.clone());
-        let (rights, additions) = self.rights_and_additions();
         Inputs {
             settings,
             passwords: passwords.chain([internal]).collect(),
             token: access.token.clone(),
-            rights,
-            additions,
+            additions: self.additions(),
         }
     }
 
@@ -73,26 +71,22 @@ impl Spec {
         self.users.iter().filter(|user| user.access == rights::Access::Owner)
     }
 
-    fn rights_and_additions(&self) -> (UserRights, Additions) {
-        let access = |user: &User| UserAccess::new(user.database(), user.access, user.replication);
-        let (rights, mut additions) =
-            rights::split(self.users.iter().map(|user| (user.name.clone(), access(user))));
-
+    fn additions(&self) -> Additions {
+        let mut additions = Additions::default();
         for user in &self.users {
+            additions.add_user(&user.name, UserAccess::new(user.database(), user.access, user.replication));
             additions.add_extra_rights(&user.name, user.extra_rights());
         }
         additions.import_accept = self.import.iter().flat_map(|import| import.accept.clone()).collect();
-        additions.set_keeps_change_streams(self.replication.keep_change_streams);
-        (rights, additions)
+        additions.keep_change_streams = self.replication.keep_change_streams;
+        additions
     }
 
     pub(in crate::dev::database) fn write_passwords(&self, folder: &Path) -> anyhow::Result<()> {
         let failed = || format!("cannot write passwords into {}", folder.display());
         std::fs::create_dir_all(folder).with_context(failed)?;
 
-        let (rights, additions) = self.rights_and_additions();
-        std::fs::write(folder.join(rights::FILE), serde_json::to_vec(&rights)?).with_context(failed)?;
-        let additions = additions.text().unwrap_or_else(|| "{}".into());
+        let additions = self.additions().text().unwrap_or_else(|| "{}".into());
         std::fs::write(folder.join(additions::FILE), additions).with_context(failed)?;
 
         self.users

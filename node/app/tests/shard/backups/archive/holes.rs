@@ -11,8 +11,7 @@ impl Setup {
     /// Chooses the router for the checks, as the operator does, and waits for its first search.
     async fn search(&self) -> MemberClient {
         let router = self.cluster.routers[0].admin();
-        let has_searched =
-            async || !router.checked_backups(Some(true)).await.unwrap().report.holes.is_pending;
+        let has_searched = async || !router.checked_backups(true).await.unwrap().holes.is_pending;
         until_true("the router has searched for holes", has_searched).await;
         router
     }
@@ -37,7 +36,7 @@ async fn any_deleted_object_is_named_and_the_time_before_it_is_restored() {
     setup.target.keep = 2;
     set_target(setup.cluster.folder.path(), &setup.target);
     let router = setup.search().await;
-    let backup = checked(&router).await.report.catalog.unwrap().backups.remove(0).name;
+    let backup = checked(&router).await.catalog.unwrap().backups.remove(0).name;
     next_point(&setup.cluster).await;
     let earlier = setup.wal_objects().await;
 
@@ -74,7 +73,7 @@ async fn any_deleted_object_is_named_and_the_time_before_it_is_restored() {
 
     // After a new backup, another search still finds the hole in the older period, and none in the newest.
     setup.back_up(0).await;
-    router.checked_backups(Some(false)).await.unwrap();
+    router.checked_backups(false).await.unwrap();
     setup.search().await;
     let found = until("the older hole is found", async || hole_after(&router, &backup).await).await;
     assert_eq!((&found, router.backups().await.unwrap().holes.after.len()), (&hole, 1));

@@ -132,7 +132,7 @@ impl Pair {
         let standby = &self.standby;
         let router = standby.routers[0].admin();
         until("the standby serves", async || connect_as("app", "new", &standby.ports()).await).await;
-        let report = until("the router answers", async || router.promotion().await.ok()).await;
+        let report = until("the router answers", async || router.standby().await.ok()).await;
 
         let [first, second] = [0, 1].map(|shard| {
             let record = read_json(&standby.shards[shard][0].data().join("manager/restore.json"));

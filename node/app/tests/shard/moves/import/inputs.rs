@@ -50,7 +50,7 @@ async fn an_application_behaves_as_before() {
     import.until(|it| it.phase == Phase::Following).await;
 
     import.ask(|request| request.finish = true);
-    let held = import.until_report(|it| it.progress.message.contains("status.import.differences")).await;
+    let held = import.until(|it| it.message.contains("status.import.differences")).await;
     let held = held.differences.unwrap();
     assert_eq!(
         names(&held, true),
@@ -70,7 +70,7 @@ async fn an_application_behaves_as_before() {
     import.has_same_as("shop", STATEMENTS[8]).await;
 
     import.accept(&["extension/pg_cron"]);
-    let end = import.until_report(|it| it.progress.phase == Phase::Done).await.differences.unwrap();
+    let end = import.until(|it| it.phase == Phase::Done).await.differences.unwrap();
     assert_eq!(names(&end, true), ["extension/pg_cron", "table/shop.events", "view/shop.jobs"]);
     assert_eq!(import.copies().await, 2);
     import.leaves_nothing().await;

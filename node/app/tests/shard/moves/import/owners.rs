@@ -27,7 +27,7 @@ async fn the_owner_takes_the_place_of_postgres_when_its_gains_are_accepted() {
     import.ask(|request| request.finish = true);
     import.cluster.start_all().await;
 
-    let held = import.until_report(|it| it.progress.message.contains("Read status.import.differences")).await;
+    let held = import.until(|it| it.message.contains("Read status.import.differences")).await;
     let held = held.differences.unwrap();
     assert_eq!(names(&held, true), ["access/app"], "{held:#?}");
     assert!(held[0].message.contains("ownership of table public.data"), "{held:#?}");

@@ -137,7 +137,7 @@ impl Source {
 }
 
 async fn slots(instance: &Instance) -> Option<SlotsReport> {
-    instance.member().slots().await.ok().flatten()
+    instance.member().slots().await.ok()
 }
 
 /// Waits until the query returns true.

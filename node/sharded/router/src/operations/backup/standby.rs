@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quartet_archive::point::Point;
 use quartet_archive::standby::{FollowerReport, PATH, Round, Survey};
-use quartet_client::backup::standby::{PromotionReport, StandbyReport};
+use quartet_client::backup::standby::StandbyReport;
 use quartet_topology::message::Overview;
 use reqwest::Method;
 
@@ -21,15 +21,15 @@ enum Message<'a> {
 }
 
 impl BackupCoordinator {
-    pub fn standby(&self) -> StandbyReport {
+    pub(super) fn standby(&self) -> StandbyReport {
         self.standby.borrow().clone()
     }
 
     /// Asks shard 0 how the promotion has ended, because the rounds may be over, or another router's.
-    pub async fn promotion(&self) -> PromotionReport {
+    pub async fn promotion(&self) -> StandbyReport {
         let standby = self.standby();
         if !standby.is_promoted {
-            return PromotionReport { standby, left_behind: None };
+            return standby;
         }
 
         let ask = async {
@@ -37,7 +37,7 @@ impl BackupCoordinator {
             self.ask_follower(first.as_deref(), Message::Survey { all_are_empty: false }).await?.left_behind
         };
         let left_behind = tokio::time::timeout(LEFT_BEHIND_TIMEOUT, ask).await.ok().flatten();
-        PromotionReport { standby, left_behind }
+        StandbyReport { left_behind, ..standby }
     }
 
     /// `promote`: the operator has recorded the promotion.
@@ -87,7 +87,7 @@ impl BackupCoordinator {
         let request = match message {
             Message::Round(round) => self.http.request(Method::POST, &url).json(round),
             Message::Survey { all_are_empty } => {
-                self.http.request(Method::GET, &url).query(&Survey { all_are_empty: Some(all_are_empty) })
+                self.http.request(Method::GET, &url).query(&Survey { all_are_empty })
             }
         };
         request.bearer_auth(token).send().await.ok()?.error_for_status().ok()?.json().await.ok()
@@ -105,7 +105,7 @@ fn manager(overview: &Overview, shard: u16) -> Option<String> {
 fn summary(last: &StandbyReport, reports: &[Option<FollowerReport>], round: Option<&Round>) -> StandbyReport {
     let goal = round.map(|round| &round.goal);
     let is_promoted = last.is_promoted || goal.is_some_and(|goal| goal.is_final);
-    let mut summary = StandbyReport { until: last.until, is_promoted, problem: None, waiting: None };
+    let mut summary = StandbyReport { until: last.until, is_promoted, ..StandbyReport::default() };
 
     for (shard, report) in reports.iter().enumerate() {
         let Some(FollowerReport { follower, problem, .. }) = report else {

@@ -222,6 +222,7 @@ impl Import<'_> {
             total_bytes: if is_copied { copied_bytes } else { source.bytes.max(copied_bytes) },
             lag_ms: lag.and_then(|lag| u64::try_from(lag.as_millis()).ok()),
             source_wal_bytes,
+            differences: None,
         }));
         Ok(())
     }

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use quartet_client::additions::Additions;
-use quartet_client::import::{Accepted, Difference, Report};
+use quartet_client::import::{Accepted, Difference, Progress};
 use serde::Deserialize;
 use tokio::time::sleep;
 
@@ -51,10 +51,10 @@ pub(super) enum Schema {
 
 impl Mover {
     /// [`Self::import`] with the differences from the source.
-    pub fn import_report(&self) -> Option<Report> {
+    pub fn import_report(&self) -> Option<Progress> {
         let progress = self.import()?;
         let all = self.import_differences.borrow().clone();
-        Some(Report::new(progress, all.map(|all| self.import_accepted().listed(&all))))
+        Some(Progress { differences: all.map(|all| self.import_accepted().listed(&all)), ..progress })
     }
 
     /// `import.accept`. Nothing is accepted while its file cannot be read.
