@@ -66,39 +66,14 @@ fn all_links_are_valid() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// The site has only the pages that are listed there, and redirects from those that have moved.
+/// The site has only the pages that are listed there.
 #[test]
 fn the_table_of_contents_lists_every_page() {
     let docs = checkout().join("docs");
     let contents = std::fs::read_to_string(docs.join("SUMMARY.md")).unwrap();
-    let book = std::fs::read_to_string(docs.join("book.toml")).unwrap();
     for page in pages(&docs).iter().filter(|page| !page.ends_with("SUMMARY.md")) {
         let page = page.strip_prefix(&docs).unwrap();
         let link = format!("({})", page.display());
-        let redirect = format!("\"/{}\" = ", page.with_extension("html").display());
-        assert!(contents.contains(&link) || book.contains(&redirect), "docs/SUMMARY.md lacks {link}");
-    }
-}
-
-/// These sections have moved to other pages. Messages and runbooks of released versions still name the old places.
-#[test]
-fn released_links_are_valid() {
-    for link in [
-        "galera-cluster.md#a-full-volume",
-        "galera-cluster.md#members-with-different-rows",
-        "galera-cluster.md#tables-that-are-not-replicated",
-        "galera-operations.md#members-with-different-rows",
-        "galera-operations.md#tables-that-are-not-replicated",
-        "galera-sql.md#sequences",
-        "installation.md#upgrade-notes",
-        "moves.md",
-        "redis.md#when-the-room-is-full",
-        "s3.md#lifecycle-rules",
-        "sharded-database.md#a-full-volume",
-        "sizing.md#a-full-shard",
-        "sizing.md#storagecluster",
-        "synccluster.md#sizing",
-    ] {
-        assert!(is_valid(&checkout().join("docs/README.md"), link), "{link}");
+        assert!(contents.contains(&link), "docs/SUMMARY.md lacks {link}");
     }
 }

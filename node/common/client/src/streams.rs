@@ -39,11 +39,7 @@ pub enum SlotState {
 }
 
 impl MemberClient {
-    /// None for a manager of version 0.6.0 or older.
-    pub async fn slots(&self) -> Result<Option<SlotsReport>, AdminError> {
-        match self.ask(PATH).await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
-            answer => answer.map(Some),
-        }
+    pub async fn slots(&self) -> Result<SlotsReport, AdminError> {
+        self.ask(PATH).await
     }
 }
