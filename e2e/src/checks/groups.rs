@@ -38,6 +38,7 @@ pub const UNIT: Group = Group {
 /// The targets with `test = false`.
 pub const WITH_SERVERS: &[Group] = groups! {
     "server-tests/others": "";
+    "server-tests/released-databases", never_in_turn: "servers::released::sharded::", "servers::released::galera::";
     "server-tests/chart", one_process: "chart::";
     "server-tests/platform": "platform::";
     "server-tests/recovery": "servers::raft_backups::";
