@@ -45,6 +45,6 @@ async fn redis_py_writes_many_keys_in_each_way_of_the_manual() {
 }
 
 #[tokio::test]
-async fn phpredis_throws_for_a_script_with_several_keys() {
-    run_script(Command::new("php"), "refusals.php", &[], &start("1").await);
+async fn phpredis_throws_for_what_needs_one_partition() {
+    run_script(Command::new("php"), "refusals.php", &[], &start("8").await);
 }

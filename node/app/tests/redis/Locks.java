@@ -12,7 +12,8 @@ public class Locks {
     static void run(int port) throws Exception {
         System.in.read();
         Lock held = spring(port);
-        check(held.tryLock() && redisson(port).tryLock(0, 1, TimeUnit.HOURS));
+        RLock ofRedisson = redisson(port);
+        check(held.tryLock() && ofRedisson.tryLock(0, 1, TimeUnit.HOURS));
         System.out.println("progress");
 
         System.in.read();
@@ -21,10 +22,12 @@ public class Locks {
         held.unlock();
         check(spring(port).tryLock());
         try {
-            other.unlock();
+            ofRedisson.unlock();
             check(false);
         } catch (RedisException error) {
-            check(error.toString().contains("at most one key"));
+            // Its script has several keys, and publishes a message.
+            check(error.toString().contains("at most one key") || error.toString().contains("not allowed from script"));
+            check(!other.tryLock());
         }
         System.out.println("progress");
     }

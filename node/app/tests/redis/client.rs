@@ -67,7 +67,7 @@ impl Client {
     pub(super) fn read(&mut self) -> io::Result<Vec<String>> {
         let line = self.line()?;
         match line.split_at(1) {
-            ("*", count) => {
+            ("*", count) if count != "-1" => {
                 let items = (0..count.parse::<usize>().unwrap()).map(|_| self.read());
                 Ok(items.collect::<io::Result<Vec<_>>>()?.concat())
             }

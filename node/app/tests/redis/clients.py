@@ -125,7 +125,13 @@ for message, request in [
     ("UNSUPPORTED a script may have at most one key", lambda: a.eval("return 1", 2, "a", "b")),
     ("at most 16 MiB", lambda: a.eval("return ('x'):rep(2^25)", 1, "k")),
     ("steps and 2 s", lambda: patient.eval(SLOW, 1, "slow")),
-    ("unknown command 'LPUSH'", lambda: a.lpush("k", 1)),
+    ("unknown command 'XADD'", lambda: a.xadd("k", {"a": 1})),
+    ("partitions: 1", lambda: a.eval("return 1", 2, "a", "b")),
+    ("partitions: 1", lambda: a.eval("return redis.call('lpush', KEYS[1], 1)", 1, "list")),
+    ("partitions: 1", lambda: a.lpush("list", 1)),
+    ("partitions: 1", lambda: a.brpop("list")),
+    ("partitions: 1", lambda: a.pipeline().watch("k")),
+    ("partitions: 1", lambda: a.bitfield("k").get("u8", 0).execute()),
 ]:
     with refused(redis.ResponseError, message):
         request()

@@ -3,6 +3,7 @@
 import collections, hashlib, json, os, random, socket, sys, time, urllib.request
 
 SEED, ROUNDS = int(os.environ["SEED"]), int(os.environ["ROUNDS"])
+HAS_LISTS = os.environ["PARTITIONS"] == "1"
 rng = random.Random(SEED)
 pick = rng.choice
 
@@ -36,7 +37,7 @@ class Connection:
         kind, rest = chr(line[0]), line[1:]
         if kind == "$" and rest != b"-1":
             return kind, self.input.read(int(rest) + 2)[:-2]
-        if kind in "*%>~":
+        if kind in "*%>~" and rest != b"-1":
             return kind, [self.read() for _ in range(int(rest) * (2 if kind == "%" else 1))]
         return kind, rest
 
@@ -156,7 +157,71 @@ def in_any_order():
     ])
 
 
+def list_key():
+    return pick(["l", "l", "l", "m", "m", key()])
+
+
+def element():
+    """With a few long ones, a list is large."""
+    return pick(["a", "a", "b", "", b"\xff", "long" * 2000])
+
+
+def of_one_list():
+    k, count = list_key(), pick([0, 1, 2, 3, 30, -1, -2, "x"])
+    search = [part for _ in range(rng.randint(0, 2)) for part in (pick(["RANK", "COUNT", "MAXLEN", "RANK", "x"]), pick([0, 1, 2, -1, -2, 5]))]
+    return pick([
+        *[[pick("LPUSH RPUSH LPUSH RPUSH LPUSHX RPUSHX".split()), k, *(element() for _ in range(rng.randint(1, 4)))]] * 4,
+        [pick(["LPOP", "RPOP"]), k, *pick([[], [], [count], pick([[count], [1, 1]])])],
+        pick([["LLEN", k], ["LINDEX", k, index()], ["LSET", k, index(), element()], ["TYPE", k]]),
+        ["LRANGE", k, *pick([[0, -1], [index(), index()]])],
+        # For a WATCH in Redis, LTRIM is a change even if it removes nothing. Nobody watches this list.
+        pick([["LTRIM", "l", index(), index()], ["LREM", k, count, element()]]),
+        ["LPOS", k, element(), *search],
+    ])
+
+
+def of_several_lists():
+    def end():
+        return pick(["LEFT", "RIGHT", "left", "right"] * 5 + ["UP"])
+
+    keys = [list_key() for _ in range(rng.randint(1, 3))]
+    timeout = pick(["0.001"] * 9 + [-1, "x"])
+    many = [pick([len(keys)] * 9 + [0, 9]), *keys, end(), *pick([[], ["COUNT", pick([1, 2, 30, 0])], pick([["COUNT", 2], ["COUNT"]])])]
+    return pick([
+        [pick(["BLPOP", "BRPOP"]), *keys, timeout],
+        pick([["RPOPLPUSH", list_key(), list_key()], ["BRPOPLPUSH", list_key(), list_key(), timeout]]),
+        pick([["LMOVE", list_key(), list_key(), end(), end()], ["BLMOVE", list_key(), list_key(), end(), end(), timeout]]),
+        pick([["LMPOP", *many], ["BLMPOP", timeout, *many]]),
+    ])
+
+
+def bitfield():
+    def operation():
+        field = [pick("u1 u4 i5 u16 i16 u63 i64".split() * 3 + ["u64", "x"]), pick([0, 0, 3, 60, "#1", "#2"] * 3 + [-1])]
+        amount = pick([0, 1, -1, 15, -17, 70000, 2**62, -(2**62), pick([7, "x"])])
+        return pick([["GET", *field], ["SET", *field, amount], ["INCRBY", *field, amount], ["OVERFLOW", pick(["WRAP", "SAT", "sat", "FAIL"])]])
+
+    return [pick(["BITFIELD"] * 5 + ["BITFIELD_RO"]), pick(["bits", "bits", key()]), *(part for _ in range(rng.randint(0, 4)) for part in operation())]
+
+
+def script_with_several_keys():
+    first, second = list_key(), pick([list_key(), key()])
+    called = pick([
+        ["RPOPLPUSH", first, second], ["LMOVE", first, second, "LEFT", "RIGHT"], ["LMPOP", 2, first, second, "LEFT"], ["RENAME", first, second],
+        [pick(["MGET", "DEL", "EXISTS"]), first, second], [pick(["MSET", "MSETNX"]), first, 1, second, 2], ["RPUSH", second, element()],
+    ])
+    source = "local reply = redis.pcall(unpack(ARGV)) return {reply, KEYS, redis.call('type', KEYS[#KEYS])}"
+    return ["EVAL", source, 3, first, first, second, *called]
+
+
+def for_one_partition():
+    watch = lambda: pick([["WATCH", *rng.choices(["m", "m", "a", "h", "z", "bits"], k=rng.randint(1, 2))]] * 5 + [["UNWATCH"]])
+    return pick([of_several_lists, of_several_lists, script_with_several_keys, watch])()
+
+
 def of_one_key():
+    if HAS_LISTS and rng.random() < 0.35:
+        return pick([of_one_list] * 4 + [bitfield])()
     if rng.random() < 0.4:
         return of_sets()
     return pick([
@@ -187,6 +252,8 @@ def script():
 
 
 def command():
+    if HAS_LISTS and rng.random() < 0.15:
+        return for_one_partition()
     kind = rng.random()
     if kind < 0.04:
         return [pick(["RENAME", "RENAMENX"]), hash_key(), key()]
@@ -215,18 +282,24 @@ def in_transaction():
         lambda: [pick(["RENAME", "RENAME", "RENAMENX"]), pick([hash_key(), "s", "z"]), pick([key(), key(), "s"])],
         lambda: pick([["MSETNX", key(), value(), key(), value()], ["DBSIZE"], ["KEYS", pick(["*", "a*"])], ["PUBLISH", "a", 1]]),
     ])()
-    return in_transaction() if chosen[0] in ("MULTI", "EXEC", "DISCARD") else chosen
+    return in_transaction() if chosen[0] in ("MULTI", "EXEC", "DISCARD", "WATCH") else chosen
 
 
 def pipeline():
     is_transaction = rng.random() < float(os.environ["TRANSACTIONS"])
     if is_transaction:
+        # The commands before the transaction may change what it watches.
+        if HAS_LISTS and rng.random() < 0.3:
+            yield from [["WATCH", "m", pick(["a", "h", "z"])], of_one_key(), of_one_key()]
         yield ["MULTI"]
     for _ in range(rng.randint(1, 10)):
         chosen = in_transaction() if is_transaction else command()
+        if chosen == ["EXEC"] and HAS_LISTS:
+            # If WATCH stops this transaction, the scripts must be flushed before the next command.
+            break
         if chosen == ["DBSIZE"]:
             # Redis counts a key that was set with a time in the past, until a command looks for it.
-            yield ["EXISTS", *KEYS, "h", "s", "z"]
+            yield ["EXISTS", *KEYS, "h", "s", "z", "l", "m"]
         yield chosen
     yield ["EXEC"]
 
@@ -234,6 +307,8 @@ def pipeline():
 def same(command, ours, theirs):
     if ours[0] != theirs[0]:
         return False
+    if ("*", b"-1") in (ours, theirs):
+        return ours == theirs
     if ours[0] in "*~" and command[0] in ("KEYS", "HRANDFIELD", "ZRANDMEMBER", "SRANDMEMBER", "SMEMBERS", "SPOP"):
         return sorted(ours[1]) == sorted(theirs[1])
     if ours[0] == "*":
@@ -258,18 +333,23 @@ for connection in pairs[1]:
 history, kinds = collections.deque(maxlen=40), collections.Counter()
 for _ in range(ROUNDS):
     number = rng.randrange(len(pairs))
-    commands, queued = list(pipeline()), []
+    commands, queued, is_stopped = list(pipeline()), [], False
     ours, theirs = (connection.send(commands) for connection in pairs[number])
     for sent, our, their in zip(commands, ours, theirs):
-        history.append(f"{number}: {sent} -> {our}")
-        is_executed = sent == ["EXEC"] and our[0] == their[0] == "*" and len(our[1]) == len(their[1])
+        history.append(f"{number}: {sent} -> {our}".replace("long" * 2000, "LONG"))
+        is_stopped |= sent == ["EXEC"] and their in [("*", b"-1"), ("_", b"")]
+        is_executed = sent == ["EXEC"] and our[0] == their[0] == "*" and b"-1" not in (our[1], their[1]) and len(our[1]) == len(their[1])
         is_same = all(map(same, queued, our[1], their[1])) if is_executed else same(sent, our, their)
         assert is_same, "\n".join([f"seed {SEED}", *history, f"Redis: {their}"])
         queued = [] if sent == ["MULTI"] and their[0] == "+" else queued + [sent] * (their == ("+", b"QUEUED"))
         kinds.update(kind for kind, _ in [our, *(our[1] if is_executed else [])])
+    if is_stopped:
+        # A transaction that WATCH has stopped has still loaded or flushed its scripts.
+        for connection in pairs[number]:
+            connection.send([["SCRIPT", "FLUSH"]])
     if rng.random() < 0.2:
         pattern = "".join(rng.choices(["*", "*", "?", "a", "b", "[a-b]", "[^a]", "\\*", "[b"], k=rng.randint(1, 3)))
-        kind = pick([[], [], ["TYPE", pick(["hash", "set", "zset"])], ["TYPE", "string"]])
+        kind = pick([[], [], ["TYPE", pick(["hash", "set", "zset", "list"])], ["TYPE", "string"]])
         ours, theirs = (connection.scan(pattern, *kind) - {("$", b"")} for connection in pairs[number])
         assert ours == theirs, (SEED, pattern, ours, theirs)
 assert kinds["-"] < kinds.total() / 2 and all(kinds[kind] > 10 for kind in "+-:$*_"), kinds

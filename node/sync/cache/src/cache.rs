@@ -401,6 +401,7 @@ impl Cache {
             Kind::Reply(reply) => self.lines.reply(now, reply, &mut self.effects),
             Kind::Recall(recall) => self.lines.recall(from, recall, &mut self.effects),
             Kind::Blocked(waiters) => self.lines.wait_longer(now, from, waiters, &mut self.effects),
+            Kind::Finishing(home) => self.lines.await_earlier_home(home),
             Kind::StillWaiting(waiters) => self.home.extend_timeouts(now, from, &waiters),
             Kind::Clear(clear) => {
                 self.end_earlier_terms(now, clear.partition, clear.term);

@@ -27,6 +27,8 @@ pub struct Job {
     pub task: Task,
     /// The home's value.
     pub value: Option<Value>,
+    /// The version of `value`, which differs after each change.
+    pub value_version: u64,
     /// The home has no value, but the log may have one.
     pub must_load: bool,
     /// The structure that belongs to `value`. Before the caller finishes the job, it sets the one of [`Done::value`].
@@ -110,7 +112,8 @@ pub struct Done {
     pub existed: bool,
     /// The answer to an update.
     pub answer: Bytes,
-    /// The answers to the first of [`Job::next_tasks`], which were done too. The key existed before each of them.
+    /// The answers to the first of [`Job::next_tasks`], which were done too. The key must have existed before each
+    /// [`Task::Write`].
     pub shared: Vec<Bytes>,
 }
 

@@ -30,6 +30,8 @@ pub(crate) struct Lines {
     homes: BTreeMap<u32, Leader>,
     /// A term for each partition. Everything that was granted before this term is invalid.
     cleared: BTreeMap<u32, u64>,
+    /// For each partition, the term of the last home that has said that it still answers.
+    finishing: BTreeMap<u32, u64>,
     shared_leases: BTreeMap<u32, Lease>,
     /// The open requests, by the ID of the latest attempt.
     pending: BTreeMap<u64, Pending>,
@@ -61,6 +63,7 @@ impl Lines {
             reads: UnreportedReads::default(),
             homes: BTreeMap::new(),
             cleared: BTreeMap::new(),
+            finishing: BTreeMap::new(),
             shared_leases: BTreeMap::new(),
             pending: BTreeMap::new(),
             latest_ids: BTreeMap::new(),
@@ -359,7 +362,9 @@ impl Lines {
             let may_be_applied = pending.write.is_some() && pending.sent.is_some();
             if may_be_applied {
                 // The deadline stays, for the case that the earlier home refuses the write.
-                pending.wake = pending.wake.min(now + LATE_ANSWER_TIMEOUT);
+                if !self.is_answer_promised(&pending) {
+                    pending.wake = pending.wake.min(now + LATE_ANSWER_TIMEOUT);
+                }
                 self.insert(id, pending);
             } else if pending.sent.is_some_and(|(_, asked)| leader.is_none_or(|leader| leader == asked)) {
                 // The leader's heartbeats may only be late, behind its answers.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<Kind>,
     /// Further messages, without any of their own.
     #[prost(message, repeated, tag = "15")]
@@ -54,6 +54,18 @@ pub enum Kind {
     /// Answers [`Kind::Blocked`] with the writes for which the member waits longer.
     #[prost(message, tag = "11")]
     StillWaiting(Waiters),
+    /// Sent from a home that has stepped down while jobs were running. Members of 0.7.0 ignore it.
+    #[prost(message, tag = "12")]
+    Finishing(Finishing),
+}
+
+/// The home of this term will still answer the writes that it has got.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Finishing {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

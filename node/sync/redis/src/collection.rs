@@ -1,4 +1,4 @@
-//! Hashes, sets and sorted sets.
+//! Hashes, sets, sorted sets and lists.
 //!
 //! The *stored form* of each is the mark of its type, and then pairs of items, each item after its length. No string may
 //! begin with a mark. Never change this format.
@@ -40,11 +40,17 @@ pub(crate) enum Collection {
     Set,
     /// Members and their scores as little-endian doubles, in the order of the set.
     SortedSet,
+    /// The [positions](crate::list) of the elements, in their order, each with its element.
+    List,
 }
 
 /// False for a string.
 pub fn is_collection(value: &[u8]) -> bool {
     Collection::of(value).is_some()
+}
+
+pub fn is_list(value: &[u8]) -> bool {
+    value.starts_with(Collection::List.mark())
 }
 
 /// Whether the value stands for a large collection, which only its home can read. It is a mark without pairs.
@@ -59,12 +65,15 @@ pub fn type_name(value: &[u8]) -> &'static str {
         Some(Collection::Hash) => "hash",
         Some(Collection::Set) => "set",
         Some(Collection::SortedSet) => "zset",
+        Some(Collection::List) => "list",
     }
 }
 
 impl Collection {
     pub(crate) fn of(value: &[u8]) -> Option<Self> {
-        [Self::Hash, Self::Set, Self::SortedSet].into_iter().find(|kind| value.starts_with(kind.mark()))
+        [Self::Hash, Self::Set, Self::SortedSet, Self::List]
+            .into_iter()
+            .find(|kind| value.starts_with(kind.mark()))
     }
 
     /// Random bytes that are not UTF-8.
@@ -73,6 +82,7 @@ impl Collection {
             Self::Hash => b"\xff\xd3\xa8\xca\xdc\x91\xd5\xfc\xe7\xc1\xaf\xb1\xc5\xbb\x87\xe7",
             Self::Set => b"\xff\xf7\xe9\xa6\xb7\xbb\xdd\xe4\x99\xff\xbf\xc7\xb3\xce\xfd\xeb",
             Self::SortedSet => b"\xff\xcf\x84\xe0\xc3\xcb\xd0\x99\x82\xb5\xdb\xd7\xe9\x99\xe9\x95",
+            Self::List => b"\xff\x9c\xf1\xb6\x8e\xd8\xa3\xfa\xc9\x93\xec\x85\xbe\xf4\xa1\xde",
         }
     }
 }
@@ -175,7 +185,7 @@ impl Slot {
         let grows = elements.bytes() > self.value_bytes().max(self.value_bytes_max);
         if grows && !self.is_durable && elements.memory_bytes() > bytes_max {
             return Err(Reply::Error(format!(
-                "OOM an evictable hash or set may use at most {bytes_max} bytes, which is half of cache.maxBytes; \
+                "OOM an evictable collection may use at most {bytes_max} bytes, which is half of cache.maxBytes; \
                  the command had no effect"
             )));
         }

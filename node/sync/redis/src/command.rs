@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::Reply;
+use crate::watch::{STAMP, UNCHANGED};
 
 #[derive(Debug)]
 pub struct Command {
@@ -11,6 +12,10 @@ pub struct Command {
     arity: i8,
     pub kind: Kind,
     pub writes: bool,
+    /// Clusters with several partitions refuse it. It also needs the level of lists.
+    pub needs_one_partition: bool,
+    /// It may add to a value, so it would count twice if a client repeated it.
+    pub may_count: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +29,13 @@ pub enum Kind {
     Script,
     Database,
     /// Made of [several steps](crate::multi_key) that depend on each other.
-    Moving,
+    MultiKey,
     /// It goes to the subscribers on all members.
     Channels,
     /// It changes the subscriptions of the connection.
     Subscription,
+    /// `WATCH`, which reads the stamps of its keys for the connection.
+    Watch,
 }
 
 /// How the replies of a command's steps become its reply. An error of one step is an error of the command.
@@ -39,7 +46,8 @@ pub enum Combine {
     Sum,
 }
 
-/// A command with one key, which is the first argument after the name. For a script: `eval KEY SOURCE ARGUMENT…`.
+/// A command with one key, which is the first argument after the name. For a script: `eval KEY SOURCE ARGUMENT…`, and
+/// its further keys stand before the arguments.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Step {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -47,11 +55,20 @@ pub struct Step {
 }
 
 const fn reads(name: &'static str, arity: i8, kind: Kind) -> Command {
-    Command { name, arity, kind, writes: false }
+    Command { name, arity, kind, writes: false, needs_one_partition: false, may_count: false }
 }
 
 const fn writes(name: &'static str, arity: i8, kind: Kind) -> Command {
-    Command { name, arity, kind, writes: true }
+    Command { writes: true, ..reads(name, arity, kind) }
+}
+
+const fn counts(name: &'static str, arity: i8, kind: Kind) -> Command {
+    Command { may_count: true, ..writes(name, arity, kind) }
+}
+
+const fn one_partition(mut command: Command) -> Command {
+    command.needs_one_partition = true;
+    command
 }
 
 pub static COMMANDS: &[Command] = &[
@@ -71,25 +88,25 @@ pub static COMMANDS: &[Command] = &[
     reads("ttl", 2, Kind::Key),
     reads("pttl", 2, Kind::Key),
     writes("persist", 2, Kind::Key),
-    writes("incr", 2, Kind::Key),
-    writes("decr", 2, Kind::Key),
-    writes("incrby", 3, Kind::Key),
-    writes("decrby", 3, Kind::Key),
-    writes("append", 3, Kind::Key),
+    counts("incr", 2, Kind::Key),
+    counts("decr", 2, Kind::Key),
+    counts("incrby", 3, Kind::Key),
+    counts("decrby", 3, Kind::Key),
+    counts("append", 3, Kind::Key),
     reads("strlen", 2, Kind::Key),
     reads("type", 2, Kind::Key),
     writes("psetex", 4, Kind::Key),
     writes("getset", 3, Kind::Key),
     writes("setrange", 4, Kind::Key),
-    writes("incrbyfloat", 3, Kind::Key),
+    counts("incrbyfloat", 3, Kind::Key),
     writes("expireat", -3, Kind::Key),
     writes("pexpireat", -3, Kind::Key),
     writes("hset", -4, Kind::Key),
     writes("hmset", -4, Kind::Key),
     writes("hsetnx", 4, Kind::Key),
     writes("hdel", -3, Kind::Key),
-    writes("hincrby", 4, Kind::Key),
-    writes("hincrbyfloat", 4, Kind::Key),
+    counts("hincrby", 4, Kind::Key),
+    counts("hincrbyfloat", 4, Kind::Key),
     reads("getrange", 4, Kind::Key),
     reads("substr", 4, Kind::Key),
     reads("expiretime", 2, Kind::Key),
@@ -114,7 +131,7 @@ pub static COMMANDS: &[Command] = &[
     reads("srandmember", -2, Kind::Key),
     reads("sscan", -3, Kind::Key),
     writes("zadd", -4, Kind::Key),
-    writes("zincrby", 4, Kind::Key),
+    counts("zincrby", 4, Kind::Key),
     writes("zrem", -3, Kind::Key),
     writes("zpopmin", -2, Kind::Key),
     writes("zpopmax", -2, Kind::Key),
@@ -137,17 +154,42 @@ pub static COMMANDS: &[Command] = &[
     reads("zrandmember", -2, Kind::Key),
     reads("zscan", -3, Kind::Key),
     reads("touch", -2, Kind::Keys("exists", Combine::Sum)),
-    writes("rename", 3, Kind::Moving),
-    writes("renamenx", 3, Kind::Moving),
-    writes("msetnx", -3, Kind::Moving),
+    writes("rename", 3, Kind::MultiKey),
+    writes("renamenx", 3, Kind::MultiKey),
+    writes("msetnx", -3, Kind::MultiKey),
+    one_partition(writes("lpush", -3, Kind::Key)),
+    one_partition(writes("rpush", -3, Kind::Key)),
+    one_partition(writes("lpushx", -3, Kind::Key)),
+    one_partition(writes("rpushx", -3, Kind::Key)),
+    one_partition(writes("lpop", -2, Kind::Key)),
+    one_partition(writes("rpop", -2, Kind::Key)),
+    one_partition(writes("lset", 4, Kind::Key)),
+    one_partition(writes("ltrim", 4, Kind::Key)),
+    one_partition(writes("lrem", 4, Kind::Key)),
+    one_partition(reads("llen", 2, Kind::Key)),
+    one_partition(reads("lindex", 3, Kind::Key)),
+    one_partition(reads("lrange", 4, Kind::Key)),
+    one_partition(reads("lpos", -3, Kind::Key)),
+    one_partition(writes("blpop", -3, Kind::MultiKey)),
+    one_partition(writes("brpop", -3, Kind::MultiKey)),
+    one_partition(writes("lmove", 5, Kind::MultiKey)),
+    one_partition(writes("blmove", 6, Kind::MultiKey)),
+    one_partition(writes("rpoplpush", 3, Kind::MultiKey)),
+    one_partition(writes("brpoplpush", 4, Kind::MultiKey)),
+    one_partition(writes("lmpop", -4, Kind::MultiKey)),
+    one_partition(writes("blmpop", -5, Kind::MultiKey)),
+    one_partition(counts("bitfield", -2, Kind::Key)),
+    one_partition(reads("bitfield_ro", -2, Kind::Key)),
+    one_partition(reads("watch", -2, Kind::Watch)),
+    one_partition(reads("unwatch", 1, Kind::Connection)),
     writes("publish", 3, Kind::Channels),
     reads("pubsub", -2, Kind::Channels),
     reads("subscribe", -2, Kind::Subscription),
     reads("psubscribe", -2, Kind::Subscription),
     reads("unsubscribe", -1, Kind::Subscription),
     reads("punsubscribe", -1, Kind::Subscription),
-    writes("eval", -3, Kind::Script),
-    writes("evalsha", -3, Kind::Script),
+    counts("eval", -3, Kind::Script),
+    counts("evalsha", -3, Kind::Script),
     writes("script", -2, Kind::Database),
     reads("scan", -2, Kind::Database),
     writes("flushdb", -1, Kind::Database),
@@ -205,9 +247,12 @@ impl Command {
 
     /// Its part of the reply to `COMMAND`.
     pub fn describe(&self) -> Reply {
-        let (last, stride) = match self.kind {
-            Kind::Key => (1, 1),
-            Kind::Keys(..) | Kind::Moving => (-1, self.stride()),
+        let (last, stride) = match (self.kind, self.name) {
+            (Kind::Key, _) => (1, 1),
+            (_, "lmove" | "blmove" | "rpoplpush" | "brpoplpush") => (2, 1),
+            (_, "blpop" | "brpop") => (-2, 1),
+            (_, "lmpop" | "blmpop") => (0, 0),
+            (Kind::Keys(..) | Kind::MultiKey | Kind::Watch, _) => (-1, self.stride()),
             _ => (0, 0),
         };
         let flag = Reply::Status(if self.writes { "write" } else { "readonly" }.into());
@@ -216,6 +261,11 @@ impl Command {
         // ACL categories, tips, key specifications and subcommands.
         let lists = [(); 4].map(|()| Reply::array([]));
         Reply::array([name, arity, Reply::array([flag])].into_iter().chain(keys).chain(lists))
+    }
+
+    pub fn is_for_lists(&self) -> bool {
+        self.needs_one_partition
+            && (self.kind == Kind::MultiKey || crate::list::COMMANDS.contains(&self.name))
     }
 
     /// Arguments for each key.
@@ -250,19 +300,34 @@ impl Step {
         self.arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(command.as_bytes()))
     }
 
-    /// Whether it is a command for hashes, sets or sorted sets.
+    /// None for the steps that clients cannot send.
+    pub fn command(&self) -> Option<&'static Command> {
+        Command::named(self.arguments.first()?)
+    }
+
+    /// Whether it is a command for hashes, sets, sorted sets or lists.
     pub fn is_for_collection(&self) -> bool {
-        let name = self.arguments.first().and_then(|name| Command::named(name)).map_or("", |it| it.name);
-        name.starts_with(['h', 'z']) || crate::set::COMMANDS.contains(&name)
+        self.command().is_some_and(|command| {
+            command.name.starts_with(['h', 'z'])
+                || crate::set::COMMANDS.contains(&command.name)
+                || command.is_for_lists()
+        })
     }
 
     /// Whether it touches only a few pairs, however large the collection is.
     pub fn touches_few(&self) -> bool {
         const ARGUMENTS_MAX: usize = 64;
-        const FOR_MANY: [&str; 8] = ["range", "scan", "rand", "pop", "hgetall", "hkeys", "hvals", "smembers"];
-        let command = self.arguments.first().and_then(|name| Command::named(name));
-        self.arguments.len() <= ARGUMENTS_MAX
-            && command.is_some_and(|command| !FOR_MANY.iter().any(|part| command.name.contains(part)))
+        const FOR_MANY: [&str; 12] = [
+            "range", "scan", "rand", "pop", "hgetall", "hkeys", "hvals", "smembers", "rename", "ltrim",
+            "lrem", "lpos",
+        ];
+        let touches_few = match self.command().map(|command| command.name) {
+            None => self.is(STAMP) || self.is(UNCHANGED),
+            Some("lpop" | "rpop") => self.arguments.len() == 2,
+            Some("blpop" | "brpop" | "rpoplpush" | "brpoplpush") => true,
+            Some(name) => !FOR_MANY.iter().any(|part| name.contains(part)),
+        };
+        touches_few && self.arguments.len() <= ARGUMENTS_MAX
     }
 
     pub fn is_script(&self) -> bool {

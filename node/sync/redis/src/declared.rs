@@ -24,6 +24,17 @@ impl DeclaredKeys {
         self.durable.is_empty() && self.evictable.is_empty()
     }
 
+    /// The `maxmemory_policy` of Redis that comes closest. `keeps_keys_without_ttl`: the rule for one partition applies.
+    pub fn eviction_policy(&self, keeps_keys_without_ttl: bool) -> &'static str {
+        if self.durable.iter().any(|pattern| pattern == "*") {
+            "noeviction"
+        } else if keeps_keys_without_ttl && self.evictable.is_empty() {
+            "volatile-lru"
+        } else {
+            "allkeys-lru"
+        }
+    }
+
     /// None if no pattern matches the key with this [name](key::name).
     pub fn durability(&self, name: &str) -> Option<Durability> {
         if self.is_empty() || key::is_in(key::SCRIPTS, name) {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::Edit;
+use crate::collection::{Edit, is_list};
 use keys::Kept;
 pub use keys::Keys;
 pub use snapshot::Snapshot;
@@ -138,6 +138,8 @@ pub struct Table {
     has_structures: bool,
     /// See [`Self::structure_bytes`].
     structure_bytes: u64,
+    /// See [`Self::has_had_list`].
+    has_had_list: bool,
 }
 
 /// A put, and its part of [`Writes::edits`].
@@ -162,6 +164,11 @@ impl Table {
     /// The memory that large collections need beyond [`Self::bytes`].
     pub fn structure_bytes(&self) -> u64 {
         self.structure_bytes
+    }
+
+    /// Whether a key has ever been a list. A job queue is empty most of the time.
+    pub fn has_had_list(&self) -> bool {
+        self.has_had_list
     }
 
     pub fn keys(&self) -> Keys {
@@ -320,6 +327,7 @@ impl Table {
 
     /// Replaces a key in one step, so that other threads never miss it.
     fn insert(&mut self, name: &str, mut kept: Kept) {
+        self.has_had_list |= is_list(&kept.value);
         kept.build_record(name);
         let (name, replaced) = self.keys.entries().insert(name, kept.clone());
         if let Some(replaced) = replaced {

@@ -7,6 +7,7 @@
 //!
 //! Not here: sockets, tokens, the cache, consensus.
 
+mod bitfield;
 pub mod collection;
 pub mod command;
 pub mod declared;
@@ -14,6 +15,7 @@ pub mod durable;
 mod float;
 pub mod hash;
 pub mod key;
+pub mod list;
 pub mod multi_key;
 pub mod operation;
 pub mod program;
@@ -24,5 +26,6 @@ pub mod run;
 pub mod script;
 mod set;
 mod sorted_set;
+pub mod watch;
 
 pub use reply::{List, REPLY_BYTES_MAX, Reply};

@@ -1,4 +1,7 @@
-//! The steps of which `RENAME` and `MSETNX` are made. Clients cannot send them, because they are no commands.
+//! The commands whose keys depend on each other: `RENAME`, `MSETNX`, and [some pops](crate::list::pops).
+//!
+//! Each asks *questions* about its keys, and then *decides* on its writes and its reply. Questions and writes are steps for
+//! single keys. Clients cannot send the steps that are named here, because they are no commands.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +9,13 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::Reply;
-use crate::command::Step;
+use crate::collection::is_list;
+use crate::command::{Kind, Step, wrong_count};
+use crate::list::End;
+use crate::list::pops::{MOVE_LEFT, MOVE_RIGHT, Pop};
 use crate::operation::{Slot, flag};
 use crate::run::Action;
+use crate::watch::{STAMP, UNCHANGED};
 
 /// Answers with a [`Dump`], or nil.
 pub const DUMP: &str = "key dump";
@@ -32,19 +39,58 @@ pub struct Dump {
     is_durable: bool,
 }
 
+/// The keys of such a command, or its error if an argument is wrong.
+pub fn keys(command: &Step) -> Result<Vec<&Bytes>, Reply> {
+    if let Some(pop) = Pop::parse(&command.arguments) {
+        return Ok(pop?.keys());
+    }
+    let arguments = command.arguments.get(1..).unwrap_or_default();
+    if !command.is("msetnx") {
+        return Ok(arguments.iter().collect());
+    }
+    let (pairs, []) = arguments.as_chunks() else { return Err(wrong_count("msetnx")) };
+    Ok(pairs.iter().map(|[key, _]| key).collect())
+}
+
+/// Executes any action with `execute_step`, which takes the steps for single keys.
+pub(crate) fn execute<E>(
+    action: &Action,
+    mut execute_step: impl FnMut(&Action) -> Result<Reply, E>,
+) -> Result<Reply, E> {
+    let Some(questions) = questions(action) else { return execute_step(action) };
+    let answers: Vec<_> = questions.iter().map(&mut execute_step).collect::<Result<_, _>>()?;
+
+    let (writes, reply) = decide(action, &answers);
+    for write in &writes {
+        // The next step would remove the only copy.
+        if let error @ Reply::Error(_) = execute_step(write)? {
+            return Ok(error);
+        }
+    }
+    Ok(reply)
+}
+
 /// The steps that read what the command depends on. None if the action is not one of these commands.
 pub fn questions(command: &Action) -> Option<Vec<Action>> {
-    match command.keys[..] {
-        _ if command.step.is("msetnx") => {
-            Some(command.keys.iter().map(|key| step(*key, "exists", None)).collect())
+    if command.step.command()?.kind != Kind::MultiKey {
+        return None;
+    }
+    match (Pop::parse(&command.step.arguments), &command.keys[..]) {
+        (Some(pop), keys) => Some(pop.ok()?.questions(keys)),
+        (None, keys) if command.step.is("msetnx") => {
+            Some(keys.iter().map(|key| step(*key, "exists", &[])).collect())
         }
-        [from, to] => Some(vec![step(from, DUMP, None), step(to, "exists", None)]),
-        _ => None,
+        (None, &[from, to]) => Some(vec![step(from, DUMP, &[]), step(to, "exists", &[])]),
+        (None, _) => None,
     }
 }
 
 /// The writes of the command and its reply, for the answers to its [`questions`].
 pub fn decide(command: &Action, answers: &[Reply]) -> (Vec<Action>, Reply) {
+    if let Some(Ok(pop)) = Pop::parse(&command.step.arguments) {
+        return pop.decide(&command.keys, answers);
+    }
+
     if command.step.is("msetnx") {
         if answers.iter().any(|exists| *exists != flag(false)) {
             return (Vec::new(), flag(false));
@@ -53,7 +99,7 @@ pub fn decide(command: &Action, answers: &[Reply]) -> (Vec<Action>, Reply) {
         let mut created = BTreeSet::new();
         let writes = command.keys.iter().zip(values).map(|(key, value)| {
             // If a key is repeated, its last value counts.
-            step(*key, if created.insert(*key) { "setnx" } else { "set" }, Some(value))
+            step(*key, if created.insert(*key) { "setnx" } else { "set" }, std::slice::from_ref(value))
         });
         return (writes.collect(), flag(true));
     }
@@ -73,13 +119,17 @@ pub fn decide(command: &Action, answers: &[Reply]) -> (Vec<Action>, Reply) {
     }
 
     // The copy comes first, so that a failure leaves at least one of the keys.
-    let writes =
-        if from == to { Vec::new() } else { vec![step(to, RESTORE, Some(dump)), step(from, "del", None)] };
+    let writes = if from == to {
+        Vec::new()
+    } else {
+        vec![step(to, RESTORE, std::slice::from_ref(dump)), step(from, "del", &[])]
+    };
     (writes, if only_if_new { flag(true) } else { Reply::ok() })
 }
 
-fn step(key: u32, name: &'static str, argument: Option<&Bytes>) -> Action {
-    let arguments = [name.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
+/// A step for the key with this position.
+pub(crate) fn step(key: u32, name: &'static str, arguments: &[Bytes]) -> Action {
+    let arguments = [&[name.into(), Bytes::new()], arguments].concat();
     Action { keys: vec![key], step: Step { arguments }, is_silent: false }
 }
 
@@ -91,7 +141,7 @@ impl Slot {
                 let dump = self.stored_value().map(|value| Dump {
                     value,
                     ttl_ms: self.ttl_ms,
-                    is_durable: self.is_durable && !self.is_durable_until_ttl,
+                    is_durable: self.becomes_durable || (self.is_durable && !self.is_durable_until_ttl),
                 });
                 if name == TAKE {
                     self.set_ttl(Some(0));
@@ -101,7 +151,10 @@ impl Slot {
             (RESTORE_NEW, [_]) if self.value.is_some() => Ok(flag(false)),
             (RESTORE | RESTORE_NEW, [dump]) => {
                 let Dump { value, ttl_ms, is_durable } = Dump::decode(&**dump).ok()?;
+                let is_list = is_list(&value);
                 self.store_any(value).map(|()| {
+                    self.is_renamed = true;
+                    self.added_elements += usize::from(is_list);
                     self.set_ttl(ttl_ms);
                     self.becomes_durable |= is_durable;
                     flag(true)
@@ -113,6 +166,10 @@ impl Slot {
                 }
                 Ok(Reply::ok())
             }
+            (MOVE_LEFT, element) => self.push(End::Left, element).map(Reply::count),
+            (MOVE_RIGHT, element) => self.push(End::Right, element).map(Reply::count),
+            (STAMP, []) => Ok(self.read_stamp()),
+            (UNCHANGED, [stamp]) => self.check_stamp(stamp),
             _ => return None,
         })
     }

@@ -6,7 +6,8 @@ use crate::collection::{Edit, Elements, is_collection, type_name};
 use crate::command::{Command, Step, lowercase, shown};
 use crate::float::Float;
 use crate::request::integer;
-use crate::{Reply, set};
+use crate::watch::Stamp;
+use crate::{Reply, list, set};
 
 /// One key while a program runs. Time stands still meanwhile.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -33,6 +34,17 @@ pub struct Slot {
     pub collection_bytes_max: Option<usize>,
     /// The changes of a collection so far, if the caller has set it. None after the value was replaced or deleted.
     pub edit: Option<Edit>,
+    /// Identifies the value before the program.
+    pub stamp: Stamp,
+    /// The value has come from another key.
+    pub is_renamed: bool,
+    /// A push has made the list longer. A move from another list does not count.
+    pub is_pushed: bool,
+    /// How many elements the list has got, by pushes and moves.
+    pub added_elements: usize,
+    /// Scripts cannot use the commands that [need one partition](Command::needs_one_partition), because the cluster has several,
+    /// or its log lacks the level.
+    pub refuses_lists: bool,
 }
 
 /// A step that the cache can do without a program.
@@ -160,6 +172,8 @@ impl Slot {
             (_, rest) if name.starts_with('h') => self.apply_to_hash(name, rest)?,
             (_, rest) if name.starts_with('z') => self.apply_to_sorted_set(name, rest)?,
             (_, rest) if set::COMMANDS.contains(&name) => self.apply_to_set(name, rest)?,
+            (_, rest) if list::COMMANDS.contains(&name) => self.apply_to_list(name, rest)?,
+            ("bitfield" | "bitfield_ro", rest) => self.apply_to_bitfield(name, rest)?,
             (_, rest) => self.apply_to_string(name, rest)?,
         })
     }
@@ -233,7 +247,7 @@ impl Slot {
     }
 
     /// Empty if there is no value.
-    fn string(&self) -> Result<&[u8], Reply> {
+    pub(crate) fn string(&self) -> Result<&[u8], Reply> {
         Some(self.value.as_deref().unwrap_or_default())
             .filter(|value| !is_collection(value))
             .ok_or_else(Reply::wrong_type)
@@ -311,7 +325,7 @@ impl Slot {
         Ok(Reply::Integer(sum))
     }
 
-    fn store_string(&mut self, value: Bytes) -> Result<(), Reply> {
+    pub(crate) fn store_string(&mut self, value: Bytes) -> Result<(), Reply> {
         if is_collection(&value) {
             return Err(Reply::error("a string must not begin with the 16 bytes that mark a hash or a set"));
         }

@@ -72,8 +72,7 @@ impl Program {
         for step in &self.steps {
             let reply = match step.arguments.as_slice() {
                 [_, key, source, arguments @ ..] if step.is_script() => {
-                    let (reply, has_created) =
-                        script::run_and_trace(source, Some((key, slot)), arguments, began);
+                    let (reply, has_created) = script::run_and_trace(source, key, slot, arguments, began);
                     is_conditional |= has_created;
                     reply
                 }

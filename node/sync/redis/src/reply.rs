@@ -49,6 +49,8 @@ pub enum Shape {
     Set = 1,
     /// The only item is the text of a number, and stands for the whole list.
     Double = 2,
+    /// A missing array, which RESP2 tells from a missing string.
+    Nil = 3,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -123,6 +125,15 @@ impl Reply {
         Self::Array(items.into_iter().collect())
     }
 
+    pub fn nil_array() -> Self {
+        Self::Array(List { items: Vec::new(), shape: Shape::Nil.into() })
+    }
+
+    /// Whether it is a missing string or a missing array.
+    pub fn is_nil(&self) -> bool {
+        matches!(self, Self::Nil(())) || matches!(self, Self::Array(list) if list.shape() == Shape::Nil)
+    }
+
     pub(crate) fn set(members: List) -> Self {
         Self::Array(List { shape: Shape::Set.into(), ..members })
     }
@@ -181,6 +192,9 @@ impl Reply {
         }
         match self {
             Self::Nil(()) => out.extend_from_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" }),
+            Self::Array(_) if self.is_nil() => {
+                out.extend_from_slice(if is_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+            }
             Self::Status(text) => line(b'+', text, out),
             Self::Error(text) => line(b'-', text, out),
             Self::Integer(number) => line(b':', &number.to_string(), out),

@@ -1,16 +1,18 @@
 //! A *run*: commands for several keys of one partition, which their home executes in order and applies together. It is
 //! sent as protobuf. Never reuse a tag.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use crate::command::Step;
+use crate::command::{Command, Kind, Step};
 use crate::multi_key::{self, DUMP, RESTORE};
 use crate::operation::Slot;
 use crate::purpose::is_large_data;
-use crate::{List, Reply, script};
+use crate::watch::UNCHANGED;
+use crate::{List, REPLY_BYTES_MAX, Reply, script};
 
 /// By how much the values of a run may grow together.
-const GROWTH_BYTES_MAX: usize = 16 << 20;
+pub(crate) const GROWTH_BYTES_MAX: usize = 16 << 20;
 /// A run of a pipeline ends when its values have grown by this.
 const PIPELINE_GROWTH_BYTES_MAX: usize = 4 << 20;
 
@@ -41,7 +43,7 @@ pub enum Mode {
     Burst = 4,
 }
 
-/// A step for one key, or a whole `RENAME`, `RENAMENX` or `MSETNX`.
+/// A step for one key, a script, or a whole [command with several keys](crate::multi_key).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Action {
     /// Positions in the list of keys that comes with the run.
@@ -108,6 +110,14 @@ pub enum Stop {
     Invalid(String),
 }
 
+impl Action {
+    /// False if a [program](crate::program) for its key can do the same.
+    pub fn needs_run(&self) -> bool {
+        let is_multi_key = self.step.command().is_some_and(|command| command.kind == Kind::MultiKey);
+        self.keys.len() > 1 || is_multi_key || self.step.is(UNCHANGED)
+    }
+}
+
 impl Run {
     pub fn has_script(&self) -> bool {
         self.actions.iter().any(|action| action.step.is_script())
@@ -137,6 +147,14 @@ impl Run {
             }
 
             let reply = execution.action(action)?;
+            let is_too_large = bytes + reply.size_bytes() > REPLY_BYTES_MAX;
+            if is_too_large && action.step.command().is_some_and(Command::is_for_lists) {
+                // Its elements would be removed, and reach nobody.
+                return Err(Stop::Invalid(
+                    "ERR a reply may have at most 8 MiB; the transaction had no effect".into(),
+                ));
+            }
+
             let reply = if action.is_silent { Reply::NIL } else { reply.within_limit(bytes) };
             bytes += reply.size_bytes();
             replies.push(reply);
@@ -181,57 +199,81 @@ struct Execution<'a> {
 
 impl Execution<'_> {
     fn action(&mut self, action: &Action) -> Result<Reply, Stop> {
-        let Some(questions) = multi_key::questions(action) else { return self.step(action) };
-        let answers: Vec<_> =
-            questions.iter().map(|question| self.step(question)).collect::<Result<_, _>>()?;
-
-        let (writes, reply) = multi_key::decide(action, &answers);
-        for write in &writes {
-            self.step(write)?;
+        if action.step.is_script() {
+            self.script(action)
+        } else {
+            multi_key::execute(action, |step| self.step(step))
         }
-        Ok(reply)
     }
 
     fn step(&mut self, action: &Action) -> Result<Reply, Stop> {
         let step = &action.step;
         let key = key_of(action, self.keys)?;
-        let bytes_before = key.slot.value_bytes().max(key.written_bytes_max);
+        let bytes_before = key.largest_bytes();
 
         let reply = key.apply(step);
-        let is_no_data = key.slot.value.is_some() && !is_large_data(&key.name, key.slot.judged_value());
-        key.is_never_data |= step.is(RESTORE) || (key.slot.becomes_durable && is_no_data);
         if let Reply::Error(error) = &reply
-            && step.is(RESTORE)
+            && (step.is(RESTORE) || step.is(UNCHANGED))
         {
-            // The next step would delete the only copy.
             return Err(Stop::Invalid(error.clone()));
         }
 
-        key.measure();
-        self.grown_bytes += key.slot.value_bytes().saturating_sub(bytes_before);
+        self.grown_bytes += key.end_step(bytes_before);
+        self.check_growth().map(|()| reply)
+    }
+
+    fn script(&mut self, action: &Action) -> Result<Reply, Stop> {
+        let [_, first_key, source, rest @ ..] = &action.step.arguments[..] else { return Err(no_key()) };
+        let further_keys = action.keys.len().checked_sub(1).ok_or_else(no_key)?;
+        let (further_keys, arguments) = rest.split_at_checked(further_keys).ok_or_else(no_key)?;
+        let declared = [std::slice::from_ref(first_key), further_keys].concat();
+
+        // A key may be declared twice.
+        let names: BTreeMap<usize, _> = action.keys.iter().map(|at| *at as usize).zip(&declared).collect();
+        let mut used = Vec::with_capacity(names.len());
+        for (at, name) in &names {
+            let slot = self.keys.get(*at).ok_or_else(no_key)?.slot.clone();
+            used.push(script::Key { name: (*name).clone(), slot, is_conditional: false });
+        }
+
+        let reply = script::run_on(source, &declared, &mut used, arguments, Instant::now());
+        for (at, used) in names.into_keys().zip(used) {
+            let key = &mut self.keys[at];
+            let bytes_before = key.largest_bytes();
+            key.slot = used.slot;
+            key.is_conditional |= used.is_conditional;
+            self.grown_bytes += key.end_step(bytes_before);
+        }
+        self.check_growth().map(|()| reply)
+    }
+
+    fn check_growth(&self) -> Result<(), Stop> {
         if self.grown_bytes > GROWTH_BYTES_MAX {
             return Err(Stop::Invalid("ERR a transaction may add at most 16 MiB to one partition".into()));
         }
-        Ok(reply)
+        Ok(())
     }
 }
 
 impl KeyState {
     fn apply(&mut self, step: &Step) -> Reply {
-        if let [_, key, source, arguments @ ..] = step.arguments.as_slice()
-            && step.is_script()
-        {
-            let (reply, has_created) =
-                script::run_and_trace(source, Some((key, &mut self.slot)), arguments, Instant::now());
-            self.is_conditional |= has_created;
-            return reply;
-        }
-
         if step.is(DUMP) && (self.slot.becomes_durable || self.is_conditional) {
             self.slot.is_durable = true;
             self.slot.is_durable_until_ttl = false;
         }
         self.slot.apply(step)
+    }
+
+    fn largest_bytes(&self) -> usize {
+        self.slot.value_bytes().max(self.written_bytes_max)
+    }
+
+    /// After a step or a script of a transaction. Returns by how much the value has grown.
+    fn end_step(&mut self, bytes_before: usize) -> usize {
+        let is_no_data = self.slot.value.is_some() && !is_large_data(&self.name, self.slot.judged_value());
+        self.is_never_data |= self.slot.is_renamed || (self.slot.becomes_durable && is_no_data);
+        self.measure();
+        self.slot.value_bytes().saturating_sub(bytes_before)
     }
 
     fn measure(&mut self) {
@@ -257,5 +299,9 @@ impl KeyState {
 
 fn key_of<'a>(action: &Action, keys: &'a mut [KeyState]) -> Result<&'a mut KeyState, Stop> {
     let key = action.keys.first().and_then(|at| keys.get_mut(*at as usize));
-    key.ok_or_else(|| Stop::Invalid("ERR a command has no key".into()))
+    key.ok_or_else(no_key)
+}
+
+fn no_key() -> Stop {
+    Stop::Invalid("ERR a command has no key".into())
 }

@@ -1,6 +1,7 @@
-//! Runs a Lua script on one key. `script/sandbox.lua` lists what a script can use.
+//! Runs a Lua script on the keys that it declares. `script/sandbox.lua` lists what a script can use.
 
 mod bytecode;
+mod commands;
 mod interpreter;
 mod kept;
 mod random;
@@ -15,10 +16,10 @@ use bytes::Bytes;
 use mlua::{Lua, LuaString, Value};
 use sha1::{Digest, Sha1};
 
-use crate::command::{Command, Kind};
 use crate::operation::Slot;
 use crate::purpose::{Miss, may_be_scripted_lock};
 use crate::{REPLY_BYTES_MAX, Reply};
+use commands::Keys;
 use interpreter::Interpreter;
 pub use kept::keep_interpreter;
 use random::Random;
@@ -28,6 +29,8 @@ const STEPS_MAX: u32 = 10_000_000;
 pub const TIME_MAX: Duration = Duration::from_secs(2);
 /// The limit for nested tables in a reply. Protobuf allows 100 levels, and needs two for each.
 const DEPTH_MAX: usize = 32;
+/// The code of [`Reply::unsupported`], which the sandbox uses too.
+const UNSUPPORTED: &str = "UNSUPPORTED ";
 
 /// The name of a script for `EVALSHA`.
 pub fn digest(source: &[u8]) -> String {
@@ -40,47 +43,80 @@ pub fn check(source: &[u8]) -> Result<(), Reply> {
     compiled.map_err(|error| failure(&error))
 }
 
-/// `began`: the start of the time limit. A script that exceeds a limit changes nothing. After any other error, the
-/// changes before it remain, as in Redis.
-pub fn run(source: &[u8], key: Option<(&Bytes, &mut Slot)>, arguments: &[Bytes], began: Instant) -> Reply {
-    run_and_trace(source, key, arguments, began).0
+/// One of the different keys of a script.
+pub(crate) struct Key {
+    pub(crate) name: Bytes,
+    pub(crate) slot: Slot,
+    /// Set if the script has created the key after reading that it was missing.
+    pub(crate) is_conditional: bool,
 }
 
-/// Also returns whether the script has created its key after reading that it was missing.
+/// Runs a script with at most one key. See [`run_on`].
+pub fn run(source: &[u8], key: Option<(&Bytes, &mut Slot)>, arguments: &[Bytes], began: Instant) -> Reply {
+    match key {
+        Some((name, slot)) => run_and_trace(source, name, slot, arguments, began).0,
+        None => run_on(source, &[], &mut [], arguments, began),
+    }
+}
+
+/// Runs a script with one key, and also returns [`Key::is_conditional`].
 pub(crate) fn run_and_trace(
     source: &[u8],
-    key: Option<(&Bytes, &mut Slot)>,
+    name: &Bytes,
+    slot: &mut Slot,
     arguments: &[Bytes],
     began: Instant,
 ) -> (Reply, bool) {
-    let (key, slot) = key.unzip();
-    let new_run = || Rc::new(Run::new(key.cloned(), slot.as_deref().cloned().unwrap_or_default(), began));
+    let mut key = Key { name: name.clone(), slot: std::mem::take(slot), is_conditional: false };
+    let reply = run_on(source, std::slice::from_ref(name), std::slice::from_mut(&mut key), arguments, began);
+    *slot = key.slot;
+    (reply, key.is_conditional)
+}
+
+/// `declared`: the table `KEYS`, which may repeat a name. `began`: the start of the time limit.
+///
+/// A script changes nothing if it exceeds a limit, or fails for something that Redis has and this program lacks. Its author
+/// cannot have expected that: Laravel's would pop a job, and then fail to decode it. After any other error, the changes before
+/// it remain, as in Redis.
+pub(crate) fn run_on(
+    source: &[u8],
+    declared: &[Bytes],
+    keys: &mut [Key],
+    arguments: &[Bytes],
+    began: Instant,
+) -> Reply {
+    let new_run = || Rc::new(Run::new(declared, keys, began));
 
     let mut run = new_run();
     let outcome = kept::execute(&run, source, arguments).unwrap_or_else(|| {
         run = new_run();
         Interpreter::new()?.execute_once(&run, source, arguments)
     });
+    let reply = match outcome {
+        Ok(reply) => reply,
+        Err(error) => return failure(&error),
+    };
 
-    match outcome {
-        Ok(reply) => {
-            let Some((key, slot)) = key.zip(slot) else { return (reply, false) };
-            let miss = run.miss.get();
-            let is_new = std::mem::replace(slot, run.slot.take()).value.is_none() || miss != Miss::None;
-            let Some(value) = slot.value.as_ref().filter(|_| is_new) else { return (reply, false) };
-            slot.becomes_durable |= may_be_scripted_lock(key, value, miss);
-            (reply, miss != Miss::None)
-        }
-        Err(error) => (failure(&error), false),
+    let after = run.keys.take();
+    if matches!(&reply, Reply::Error(text) if after.has_refused || text.starts_with(UNSUPPORTED)) {
+        return reply;
     }
+    for (key, (slot, miss)) in keys.iter_mut().zip(after.used) {
+        let is_new = key.slot.value.is_none() || miss != Miss::None;
+        key.slot = slot;
+        if is_new && let Some(value) = &key.slot.value {
+            key.slot.becomes_durable |= may_be_scripted_lock(&key.name, value, miss);
+            key.is_conditional = miss != Miss::None;
+        }
+    }
+    reply
 }
 
 /// The state of one call outside of Lua. Dropping it undoes the call.
 struct Run {
-    key: Option<Bytes>,
-    slot: RefCell<Slot>,
+    declared: Vec<Bytes>,
+    keys: RefCell<Keys>,
     steps: Cell<u32>,
-    miss: Cell<Miss>,
     began: Instant,
     random: RefCell<Random>,
     /// The script has caught an error that a new interpreter might not have raised.
@@ -88,12 +124,11 @@ struct Run {
 }
 
 impl Run {
-    fn new(key: Option<Bytes>, slot: Slot, began: Instant) -> Self {
+    fn new(declared: &[Bytes], keys: &[Key], began: Instant) -> Self {
         Self {
-            key,
-            slot: RefCell::new(slot),
+            declared: declared.to_vec(),
+            keys: RefCell::new(Keys::new(keys)),
             steps: Cell::new(0),
-            miss: Cell::default(),
             began,
             random: RefCell::default(),
             needs_new_interpreter: Cell::new(false),
@@ -111,42 +146,10 @@ impl Run {
                 "a script may take at most {STEPS_MAX} steps and {seconds} s"
             )));
         }
+        if self.keys.borrow().have_grown_too_much() {
+            return Err(mlua::Error::runtime("a script with several keys may add at most 16 MiB"));
+        }
         Ok(())
-    }
-
-    fn command(&self, mut arguments: Vec<Bytes>) -> Result<Reply, Reply> {
-        // A script has one key, and for one key these commands are the same.
-        if let [name, _, _] = &mut arguments[..]
-            && name.eq_ignore_ascii_case(b"msetnx")
-        {
-            *name = "setnx".into();
-        }
-
-        let command = Command::of(&arguments).map_err(|unknown| {
-            match arguments.first().and_then(|name| Command::named(name)) {
-                Some(_) => Reply::error("Wrong number of args calling Redis command from script"),
-                None => unknown,
-            }
-        })?;
-        if command.name == "time" {
-            return Ok(Reply::time());
-        }
-        if !matches!(command.kind, Kind::Key | Kind::Keys(..)) {
-            return Err(Reply::error(format!(
-                "This Redis command is not allowed from script: {}",
-                command.name
-            )));
-        }
-        let (steps, combine) = command.split(arguments)?;
-        if steps.iter().any(|step| Some(step.key()) != self.key.as_deref()) {
-            return Err(Reply::unsupported("a script can use only the key KEYS[1]"));
-        }
-        let mut slot = self.slot.borrow_mut();
-        if slot.value.is_none() && (!command.writes || command.name.starts_with("get")) {
-            let miss = if command.name.ends_with("exists") { Miss::ByExists } else { Miss::ByReading };
-            self.miss.set(self.miss.get().max(miss));
-        }
-        Ok(combine.apply(steps.iter().map(|step| slot.apply(step)).collect()))
     }
 }
 
@@ -155,6 +158,7 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         return lua.create_string(text).map(Value::String);
     }
     Ok(match reply {
+        Reply::Array(_) if reply.is_nil() => Value::Boolean(false),
         Reply::Nil(()) => Value::Boolean(false),
         Reply::Integer(number) => Value::Integer(number),
         Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),

@@ -49,8 +49,9 @@ pub mod command {
 }
 
 /// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, level 4 adds
-/// transactions and large collections of the cache, and level 5 its bursts.
-pub const LEVEL: u32 = 5;
+/// transactions and large collections of the cache, level 5 its bursts, and level 6 lists and the other commands
+/// that need one partition.
+pub const LEVEL: u32 = 6;
 /// The level of the last release.
 pub(crate) const RELEASED_LEVEL: u32 = 5;
 
@@ -207,6 +208,7 @@ impl Partition {
 
     fn observe(&self) {
         self.gauges.durable_bytes.store(self.durable.bytes(), Ordering::Relaxed);
+        self.gauges.has_had_list.store(self.durable.has_had_list(), Ordering::Relaxed);
         self.gauges.locks_held.store(self.locks.held() as u64, Ordering::Relaxed);
         self.gauges.locks_waiting.store(self.locks.waiting() as u64, Ordering::Relaxed);
         self.gauges.queues.store(self.queues.count(), Ordering::Relaxed);
@@ -434,6 +436,8 @@ const KEYS_LEVEL: u32 = 4;
 const TRANSACTION_LEVEL: u32 = 4;
 /// The level from which large collections are structures, and the log has edits of collections.
 pub(crate) const STRUCTURE_LEVEL: u32 = 4;
+/// The level that adds lists, `WATCH`, `BITFIELD` and scripts with several keys.
+pub(crate) const LIST_LEVEL: u32 = 6;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

@@ -1,4 +1,4 @@
-"""Chords of Celery 5.6. From 5.7, they need a script with several keys."""
+"""Chords of Celery 5.6, which work with several partitions too. From 5.7, they need a script with several keys."""
 
 import sys
 

@@ -7,6 +7,8 @@
 //! - A read is repeated only after twice the time of that home's last answer, and each repetition waits twice as long.
 //! - The first answer to any attempt counts. Its lease begins when that attempt was sent.
 //! - A request waits while its home reports that it is blocked by a transaction that goes on.
+//! - A write waits for a home that has stepped down, if that says that it is finishing its jobs. Otherwise a slow disk during a
+//!   planned handover would leave the outcome unknown, and a pop would lose its element.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use std::time::Duration;
 use quartet_raft::MemberId;
 
 use super::Lines;
-use crate::message::{Kind, Waiters};
+use crate::message::{Finishing, Kind, Waiters};
 use crate::pending::Pending;
 use crate::{Effect, millis};
 
@@ -69,6 +71,23 @@ impl Patience {
 }
 
 impl Lines {
+    /// Handles [`Kind::Finishing`], which may arrive before or after the news of the next home.
+    pub(crate) fn await_earlier_home(&mut self, Finishing { partition, term }: Finishing) {
+        self.finishing.insert(partition, term);
+
+        let promised = self.pending.iter().filter(|(_, request)| self.is_answer_promised(request));
+        for id in promised.map(|(id, _)| *id).collect::<Vec<_>>() {
+            if let Some(request) = self.remove(id) {
+                self.insert(id, Pending { wake: request.deadline, ..request });
+            }
+        }
+    }
+
+    pub(super) fn is_answer_promised(&self, request: &Pending) -> bool {
+        let is_finishing = |term: u64| self.finishing.get(&request.partition) == Some(&term);
+        request.write.is_some() && request.sent.is_some_and(|(_, home)| is_finishing(home.term))
+    }
+
     /// Handles [`Kind::Blocked`].
     pub(crate) fn wait_longer(
         &mut self,

@@ -174,3 +174,27 @@ fn a_value_is_not_handed_over_if_a_late_job_may_have_replaced_it_in_the_log() {
         assert_eq!(found(&mut cluster, 2, "k").is_some(), stays);
     }
 }
+
+#[test]
+fn a_write_learns_its_outcome_from_an_earlier_home_whose_log_is_slow() {
+    let mut cluster = Cluster::with_home(3);
+    write(&mut cluster, 0, "k", Some("a"));
+    let now = cluster.clock(0);
+    let response = cluster.nodes[0].cache.update(now, 0, "k", "".into(), TIMEOUT);
+    let Some(Effect::Run(job)) = cluster.nodes[0].cache.take_effects().pop() else { panic!("no job") };
+    let id = cluster.answer_id(0, response);
+    cluster.elect(1);
+    cluster.run_for(2_000_000);
+
+    let now = cluster.clock(0);
+    let done = Done {
+        value: None,
+        change: Change::Committed,
+        existed: true,
+        answer: "popped".into(),
+        shared: Vec::new(),
+    };
+    cluster.nodes[0].cache.finish(now, &job, Ok(done));
+    cluster.run_effects(0);
+    assert_eq!(cluster.outcome(0, id), Outcome::Updated("popped".into()));
+}

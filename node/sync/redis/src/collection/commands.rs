@@ -1,4 +1,4 @@
-//! What the commands for hashes, sets and sorted sets have in common.
+//! What the commands for collections have in common.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -137,7 +137,7 @@ pub(crate) fn pick(elements: &Elements, count: i64) -> Result<Vec<Pair<'_>>, Rep
     Ok(ranks.into_iter().map(|rank| all[rank]).collect())
 }
 
-/// The optional count of `SPOP`, `ZPOPMIN` and `ZPOPMAX`.
+/// The optional count of `SPOP`, `LPOP` and their like.
 pub(crate) fn pop_count(arguments: &[Bytes]) -> Result<i64, Reply> {
     match arguments {
         [] => Ok(1),

@@ -3,6 +3,8 @@
 //! Hashes and sets keep the order of insertion. A small collection is searched from its start. A large one has an index
 //! by the *position* of each name, which is a hash of it. Positions are also the cursors of `HSCAN`, so a cursor stays valid
 //! through changes and at another home.
+//!
+//! A list is sorted by its names, so it needs no index.
 
 use std::collections::HashMap;
 
@@ -33,6 +35,8 @@ enum Form {
     Small(Sequence),
     Inserted(Inserted),
     Scored(Scored),
+    /// A list of any size.
+    Listed(Sequence),
 }
 
 impl Elements {
@@ -42,7 +46,8 @@ impl Elements {
         if value.len() > SMALL_BYTES_MAX {
             return Some(Self::new(kind, pairs(value).collect()));
         }
-        let form = Form::Small(Sequence::leaf(value.slice(MARK_BYTES..)));
+        let leaf = Sequence::leaf(value.slice(MARK_BYTES..));
+        let form = if kind == Collection::List { Form::Listed(leaf) } else { Form::Small(leaf) };
         Some(Self { kind, form, bytes: value.len() })
     }
 
@@ -52,7 +57,7 @@ impl Elements {
         value.extend_from_slice(self.kind.mark());
         match self.form {
             Form::Inserted(_) => self.iter().for_each(|pair| pack(pair, &mut value)),
-            Form::Small(_) | Form::Scored(_) => self.ordered().write(&mut value),
+            Form::Small(_) | Form::Scored(_) | Form::Listed(_) => self.ordered().write(&mut value),
         }
         value.into()
     }
@@ -65,7 +70,7 @@ impl Elements {
     /// The nodes of a tree add up to a quarter.
     pub fn memory_bytes(&self) -> usize {
         let in_leaves = match self.form {
-            Form::Small(_) => self.bytes,
+            Form::Small(_) | Form::Listed(_) => self.bytes,
             Form::Inserted(_) => self.bytes + self.len() * inserted::EXTRA_BYTES,
             Form::Scored(_) => 2 * self.bytes,
         };
@@ -77,10 +82,11 @@ impl Elements {
         Bytes::from_static(self.kind.mark())
     }
 
-    /// The pairs of a sorted set must be in its order.
+    /// The pairs of a sorted set or a list must be in its order.
     pub(crate) fn new(kind: Collection, pairs: Vec<Pair>) -> Self {
         let bytes = MARK_BYTES + pairs.iter().copied().map(packed_bytes).sum::<usize>();
         let form = match kind {
+            Collection::List => Form::Listed(Sequence::tree_of(&pairs)),
             _ if bytes <= SMALL_BYTES_MAX => Form::Small(Sequence::leaf_of(&pairs)),
             Collection::Hash | Collection::Set => Form::Inserted(Inserted::new(&pairs)),
             Collection::SortedSet => Form::Scored(Scored::new(pairs)),
@@ -115,6 +121,7 @@ impl Elements {
             Form::Small(_) => self.iter().find(|(name, _)| *name == wanted).map(|(_, item)| item),
             Form::Inserted(inserted) => inserted.get(wanted),
             Form::Scored(scored) => scored.get(wanted),
+            Form::Listed(list) => find_listed(list, wanted).1,
         }
     }
 
@@ -135,7 +142,7 @@ impl Elements {
     /// The pairs of a large collection with their positions, from this one on.
     pub(crate) fn iter_from_position(&self, from: u64) -> Box<dyn Iterator<Item = (u64, Pair<'_>)> + '_> {
         match &self.form {
-            Form::Small(_) => Box::new(std::iter::empty()),
+            Form::Small(_) | Form::Listed(_) => Box::new(std::iter::empty()),
             Form::Inserted(inserted) => Box::new(inserted.iter_from_position(from)),
             Form::Scored(scored) => Box::new(scored.iter_from_position(from)),
         }
@@ -151,11 +158,14 @@ impl Elements {
                 Form::Small(_) => return self.rebuilt(edit),
                 Form::Inserted(inserted) => inserted.change(name, item),
                 Form::Scored(scored) => scored.change(name, item),
+                Form::Listed(list) => change_listed(list, name, item),
             };
             self.bytes += item.map_or(0, |item| packed_bytes((name, item)));
             self.bytes -= earlier_bytes.map_or(0, |bytes| packed_bytes((name, &[])) + bytes);
         }
-        if self.is_large() { self } else { Self::new(self.kind, self.iter().collect()) }
+
+        let keeps_form = self.is_large() || self.kind == Collection::List;
+        if keeps_form { self } else { Self::new(self.kind, self.iter().collect()) }
     }
 
     /// What [`Self::bytes`] would be after the edit.
@@ -192,8 +202,10 @@ impl Elements {
         }
 
         let mut all: Vec<_> = all.into_iter().flatten().collect();
-        if self.kind == Collection::SortedSet {
-            all.sort_by(|left, right| compare_by_score(*left, *right));
+        match self.kind {
+            Collection::SortedSet => all.sort_by(|left, right| compare_by_score(*left, *right)),
+            Collection::List => all.sort_by_key(|(name, _)| *name),
+            Collection::Hash | Collection::Set => {}
         }
         Self::new(self.kind, all)
     }
@@ -201,7 +213,7 @@ impl Elements {
     /// In the order of the stored form. Read its pairs with [`Self::plain`].
     pub(super) fn ordered(&self) -> &Sequence {
         match &self.form {
-            Form::Small(pairs) => pairs,
+            Form::Small(pairs) | Form::Listed(pairs) => pairs,
             Form::Inserted(inserted) => &inserted.numbered,
             Form::Scored(scored) => &scored.by_score,
         }
@@ -216,6 +228,20 @@ impl PartialEq for Elements {
     fn eq(&self, other: &Self) -> bool {
         self.kind == other.kind && self.iter().eq(other.iter())
     }
+}
+
+/// The rank that the name has or would have in a list, and its element.
+fn find_listed<'a>(list: &'a Sequence, wanted: &[u8]) -> (usize, Option<&'a [u8]>) {
+    let rank = list.partition_point(&|(name, _)| name < wanted);
+    (rank, list.get(rank).filter(|(name, _)| *name == wanted).map(|(_, element)| element))
+}
+
+/// Sets or removes an element of a list. Returns the length of the earlier one.
+fn change_listed(list: &mut Sequence, name: &[u8], element: Option<&[u8]>) -> Option<usize> {
+    let (rank, earlier) = find_listed(list, name);
+    let earlier_bytes = earlier.map(<[u8]>::len);
+    list.splice(rank, earlier_bytes.is_some(), element.map(|element| (name, element)));
+    earlier_bytes
 }
 
 /// Clients hold it as a cursor. Never change it.

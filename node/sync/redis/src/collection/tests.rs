@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -66,6 +66,49 @@ proptest! {
             }
             prop_assert!(set.encode().len() == set.bytes() && Elements::decode(&set.encode()).unwrap() == set);
             prop_assert!(earlier.0.encode() == earlier.1);
+        }
+    }
+
+    /// The log gets only the edits, so it must end with the same list as the commands.
+    #[test]
+    fn a_list_equals_a_deque_at_any_size_and_its_edits_repeat_it(rounds in vec((0..6_u8, 1..300_usize), 1..40)) {
+        let mut slot = slot(Some(usize::MAX));
+        let mut model = VecDeque::new();
+        let mut numbers = 0..;
+        for (command, count) in rounds {
+            let before = slot.collection(Collection::List).unwrap();
+            slot.edit = Some(Edit::default());
+            match command {
+                0..=2 => {
+                    let added: Vec<_> = numbers.by_ref().take(count).map(|number| name(number % 500)).collect();
+                    let command = if command == 0 { "lpush" } else { "rpush" };
+                    run(&mut slot, &[command].into_iter().chain(added.iter().map(String::as_str)).collect::<Vec<_>>());
+                    for element in added {
+                        if command == "lpush" { model.push_front(element) } else { model.push_back(element) }
+                    }
+                }
+                3 => {
+                    let popped = std::iter::from_fn(|| model.pop_back()).take(count).map(Reply::bulk);
+                    let expected = if before.len() == 0 { Reply::nil_array() } else { Reply::array(popped) };
+                    prop_assert_eq!(run(&mut slot, &["rpop", &count.to_string()]), expected);
+                }
+                4 => {
+                    run(&mut slot, &["lrem", "-1", &name(count)]);
+                    model.iter().rposition(|element| *element == name(count)).map(|at| model.remove(at));
+                }
+                _ => {
+                    run(&mut slot, &["ltrim", &count.to_string(), "-1"]);
+                    model.drain(..count.min(model.len()));
+                }
+            }
+
+            let after = slot.collection(Collection::List).unwrap();
+            prop_assert!(after.iter().map(|(_, element)| element).eq(model.iter().map(String::as_bytes)));
+            prop_assert!(after.encode().len() == after.bytes() && Elements::decode(&after.encode()).unwrap() == after);
+            if let Some(edit) = &slot.edit {
+                prop_assert_eq!(before.bytes_after(edit), after.bytes());
+                prop_assert!(before.edited(edit) == after);
+            }
         }
     }
 

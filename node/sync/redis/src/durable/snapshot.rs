@@ -18,6 +18,8 @@ pub struct Snapshot {
     revision: u64,
     #[prost(btree_map = "string, message", tag = "3")]
     entries: BTreeMap<String, Entry>,
+    #[prost(bool, tag = "4")]
+    has_had_list: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -33,8 +35,8 @@ struct Entry {
 }
 
 impl Table {
-    pub fn restored(Snapshot { epoch, revision, entries }: Snapshot) -> Self {
-        let mut table = Self { epoch, revision, ..Self::default() };
+    pub fn restored(Snapshot { epoch, revision, entries, has_had_list }: Snapshot) -> Self {
+        let mut table = Self { epoch, revision, has_had_list, ..Self::default() };
         for (name, Entry { value, revision, expires_at, is_durable_until_ttl }) in entries {
             table
                 .insert(&name, Kept { value, revision, expires_at, is_durable_until_ttl, ..Kept::default() });
@@ -45,12 +47,12 @@ impl Table {
     pub fn snapshot(&self) -> Snapshot {
         let entries =
             self.keys.entries().iter().map(|(name, kept)| (name.to_owned(), kept.entry())).collect();
-        Snapshot { epoch: self.epoch, revision: self.revision, entries }
+        Snapshot { epoch: self.epoch, revision: self.revision, entries, has_had_list: self.has_had_list }
     }
 
     /// The encoding of [`Self::snapshot`], in pieces. Only large collections are copied.
     pub fn encoded_snapshot(&self) -> Vec<Bytes> {
-        let head = Snapshot { epoch: self.epoch, revision: self.revision, entries: BTreeMap::new() };
+        let head = Snapshot { epoch: self.epoch, revision: self.revision, ..Snapshot::default() };
         let mut pieces = vec![Bytes::from(head.encode_to_vec())];
 
         let entries = self.keys.entries();
@@ -58,6 +60,9 @@ impl Table {
             .iter()
             .map(|(name, kept)| if kept.large.is_some() { kept.encode(name) } else { kept.record.clone() });
         pieces.extend(records);
+        if self.has_had_list {
+            pieces.push(Snapshot { has_had_list: true, ..Snapshot::default() }.encode_to_vec().into());
+        }
         pieces
     }
 }
@@ -78,7 +83,7 @@ impl Kept {
     /// Protobuf omits the numbers that are 0, and encodes a map as one field for each entry.
     fn encode(&self, name: &str) -> Bytes {
         let entries = BTreeMap::from([(name.to_owned(), self.entry())]);
-        Snapshot { epoch: 0, revision: 0, entries }.encode_to_vec().into()
+        Snapshot { entries, ..Snapshot::default() }.encode_to_vec().into()
     }
 
     fn entry(&self) -> Entry {

@@ -104,7 +104,7 @@ impl Interpreter {
             }
             Ok(list)
         };
-        self.prepare.call((script, list(run.key.as_slice())?, list(arguments)?))
+        self.prepare.call((script, list(&run.declared)?, list(arguments)?))
     }
 
     /// Calls a script that has just been prepared. After an error, the interpreter must not be used again.
@@ -151,6 +151,6 @@ fn command(lua: &Lua, list: &Table) -> mlua::Result<Value> {
         arguments.push(argument);
     }
 
-    let reply = current(lua)?.command(arguments).unwrap_or_else(|error| error);
+    let reply = current(lua)?.keys.borrow_mut().execute(arguments).unwrap_or_else(|error| error);
     to_lua(lua, if reply.size_bytes() > REPLY_BYTES_MAX { Reply::too_large() } else { reply })
 }

@@ -66,12 +66,16 @@ end
 local function limited_pcall(...) return caught(pcall(...)) end
 local function limited_unpack(t, from, to) return unpack(t, position(from or 1), position(to or #t)) end
 
+-- Libraries that scripts have in Redis.
+local missing = {bit = true, cjson = true, cmsgpack = true, struct = true}
+
 local of_globals = {
   __index = function(globals, name)
     if libraries[name] then
       globals[name] = library(name)
       return globals[name]
     end
+    if missing[name] then error({err = "UNSUPPORTED a script cannot use the library '" .. name .. "'"}) end
     error("Script attempted to access nonexistent global variable '" .. sub(tostring(name), 1, 128) .. "'", 2)
   end,
 }

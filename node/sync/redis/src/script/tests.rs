@@ -33,7 +33,7 @@ fn a_script_sees_nothing_of_lua_that_loads_code_or_reaches_the_system() {
     assert!(
         matches!(run(&bytecode, None, &[], Instant::now()), Reply::Error(error) if error.contains("text"))
     );
-    assert!(error("return redis.call('get', 'other')").0.contains("KEYS[1]"));
+    assert!(error("return redis.call('get', 'other')").0.contains("only the keys in KEYS"));
     assert!(error("return redis.call('flushdb')").0.contains("not allowed"));
 }
 
@@ -63,6 +63,19 @@ fn a_script_that_exceeds_a_limit_changes_nothing() {
         let (error, slot) = error(&format!("redis.call('set', KEYS[1], 1) {source}"));
         assert!(error.contains(limit) && slot.value.is_none(), "{source}: {error}");
     }
+}
+
+#[test]
+fn a_script_that_needs_more_than_this_program_has_changes_nothing() {
+    for source in [
+        "cjson.decode('{}')",
+        "redis.call('get', 'undeclared')",
+        "redis.call('xadd', 'k', '*', 'a', 'b')",
+        "redis.call('publish', 'channel', 1)",
+    ] {
+        assert_eq!(error(&format!("redis.call('set', KEYS[1], 1) {source}")).1.value, None, "{source}");
+    }
+    assert!(error("redis.call('set', KEYS[1], 1) error('own')").1.value.is_some());
 }
 
 #[test]

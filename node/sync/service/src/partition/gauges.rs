@@ -1,7 +1,7 @@
 //! What a partition shares with other threads.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 
 use quartet_redis::durable;
@@ -23,6 +23,8 @@ pub struct Gauges {
     /// See [`super::command::Kind::Level`].
     pub(super) level: AtomicU32,
     pub durable_bytes: AtomicU64,
+    /// See [`durable::Table::has_had_list`].
+    pub(crate) has_had_list: AtomicBool,
     /// Set by commands only, because a state that was restored from a snapshot may never be used.
     pub durable_keys: Mutex<Option<durable::Keys>>,
 }

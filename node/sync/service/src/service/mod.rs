@@ -65,8 +65,8 @@ pub struct Service {
     channels: Arc<channels::Channels>,
     redis: redis::Clients,
     transit: Arc<Transit>,
-    /// See [`Self::await_queues`].
-    awaits_queues: AtomicBool,
+    /// See [`Self::await_level`].
+    awaits_level: AtomicBool,
 }
 
 /// How handlers receive the service.
@@ -101,7 +101,7 @@ impl Service {
             channels,
             redis,
             transit,
-            awaits_queues: AtomicBool::new(false),
+            awaits_level: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&service);
         service.replicated.shell.hear(Box::new(move |from, body| match (weak.upgrade(), &*body) {
@@ -174,8 +174,8 @@ impl Role for Service {
 
     async fn ready(&self, shell: &Shell) -> Result<(), String> {
         shell.serves_and_votes(self.group_word()).await?;
-        if self.is_awaiting_queues() {
-            return Err("the partitions do not have queues yet".into());
+        if self.is_awaiting_level() {
+            return Err("the partitions do not accept all commands yet".into());
         }
         Ok(())
     }
@@ -195,9 +195,10 @@ impl Role for Service {
             self.channels.work(),
             self.end_deadlocks(),
             self.raise_levels(),
-            self.await_queues(),
+            self.await_level(),
             self.cache.follow_capacity(),
             self.cache.apply_declarations(),
+            self.cache.remind_waiters(),
             self.redrive(),
             self.serve_redis()
         );

@@ -374,7 +374,7 @@ async fn replica_failures_report_whether_the_command_was_applied() {
 async fn a_new_cluster_is_ready_only_when_it_has_queues() {
     let bench = Bench::new();
     bench.work();
-    bench.until(|bench| bench.service.is_awaiting_queues()).await;
+    bench.until(|bench| bench.service.is_awaiting_level()).await;
     assert_eq!(bench.ask("GET", "/readyz", "").await.0, 503);
 
     let ready = async {

@@ -4,7 +4,8 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-const COUNTERS: u16 = 4096;
+/// With fewer, writes of other keys would often fail a transaction that watches a missing key.
+const COUNTERS: u16 = u16::MAX;
 
 pub(super) struct ChangeCounts(Vec<u32>);
 

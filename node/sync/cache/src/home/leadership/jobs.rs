@@ -42,7 +42,9 @@ impl Leadership {
             entry.holders.clear();
         }
         let mut followers = Vec::new();
-        if is_in_log && !entry.is_locked {
+        // A queue is a durable key that is missing whenever it is empty.
+        let may_use_log = is_in_log || (!is_stored && request.is_update);
+        if may_use_log && !entry.is_locked {
             // All waiting requests are concurrent, so writes may pass reads.
             let may_follow = |next: &Request| {
                 next.write.as_ref().is_some_and(|write| write.once.is_none())
@@ -65,6 +67,7 @@ impl Leadership {
     pub(super) fn new_job(&mut self, step: &mut Step, request: &Request, key: String, task: Task) -> Job {
         let stored = step.values.get(step.now, self.partition, &key);
         let structure = stored.and_then(|stored| stored.structure.clone());
+        let value_version = stored.map_or(0, |stored| stored.version);
         let value = stored.map(|stored| Value {
             bytes: stored.value.clone(),
             expires_at: stored.expires_at,
@@ -80,6 +83,7 @@ impl Leadership {
             key,
             task,
             value,
+            value_version,
             must_load,
             structure,
             is_value_outdated: false,
@@ -197,7 +201,7 @@ impl Leadership {
 }
 
 impl Job {
-    /// Writes of the same durable key that wait behind this one. The job may do the first of them too, so that they share an
+    /// Writes of the same durable or missing key that wait behind this one. The job may do the first of them too, so that they share an
     /// entry of the log.
     pub fn next_tasks(&self) -> impl Iterator<Item = Task> {
         self.followers.iter().map(|request| {

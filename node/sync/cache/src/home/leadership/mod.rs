@@ -22,7 +22,7 @@ use super::handed_over::HandedOverValues;
 use super::idempotency::IdempotencyKeys;
 use super::{Step, Values, answer, refuse};
 use crate::job::{Done, Job};
-use crate::message::{Kind, Recall, Refusal, reply};
+use crate::message::{Finishing, Kind, Recall, Refusal, reply};
 use crate::shared_lease::SharedLeases;
 use crate::{Effect, LEASE_MAX, State, VERSION_BITS, reads};
 use changes::ChangeCounts;
@@ -46,6 +46,8 @@ pub(crate) struct Leadership {
     confirmed: Option<Duration>,
     confirming: bool,
     writes: u64,
+    /// The members that have sent requests.
+    senders: BTreeSet<MemberId>,
     change_counts: ChangeCounts,
     recalls: u64,
     directory: HashMap<String, Entry>,
@@ -78,6 +80,7 @@ impl Leadership {
             confirmed: None,
             confirming: false,
             writes: 0,
+            senders: BTreeSet::new(),
             change_counts: ChangeCounts::new(),
             recalls: 0,
             directory: HashMap::new(),
@@ -99,6 +102,10 @@ impl Leadership {
         let locks = self.locks_to_hand_over(values);
         let finished: usize = self.unconfirmed.iter().map(|(job, ..)| job.parts.len().max(1)).sum();
         let jobs = self.directory.values().filter(|entry| entry.has_job).count().saturating_sub(finished);
+        if jobs > 0 {
+            let message = Kind::Finishing(Finishing { partition: self.partition, term: self.term });
+            out.extend(self.senders.iter().map(|to| Effect::Send { to: *to, message: message.clone() }));
+        }
         for (job, done, _) in self.unconfirmed {
             job.finish_without_home(Ok(done), out);
         }
@@ -220,6 +227,8 @@ impl Leadership {
     }
 
     fn admit(&mut self, step: &mut Step, request: Request) {
+        self.senders.insert(request.from);
+
         // Until it opens, the home has only values that no other home can change any more.
         let is_early = step.now < self.opens_at
             && (request.write.is_some() || step.values.is_durable(self.partition, &request.key));

@@ -32,12 +32,14 @@ impl Leadership {
 
     fn write(&mut self, step: &mut Step, from: MemberId, id: u64, key: &str, write: Write) -> Written {
         self.writes += 1;
-        self.change_counts.increment(key);
         let version = self.version();
         if let Some(entry) = self.directory.get_mut(key) {
             entry.holders.clear();
         }
         let existed = step.values.get(step.now, self.partition, key).is_some();
+        if existed || write.value.is_some() {
+            self.change_counts.increment(key);
+        }
         let Some(value) = write.value else {
             step.values.remove(self.partition, key);
             return Written { version, lease_ms: 0, existed };

@@ -52,7 +52,7 @@
 //!
 //! [`locks`] locks keys for a command that needs several requests. [`large`] converts large collections between the
 //! `Cache` and a slot. Two modules work in the background: [`leaders`] tells the `Cache` about leaders and deadlines, and
-//! [`declared`] converts keys that are older than their declaration.
+//! [`declared`] converts keys that are older than their declaration. [`waiters`] wakes blocking pops.
 
 mod computing;
 mod declared;
@@ -69,6 +69,7 @@ mod room;
 mod runs;
 mod scan;
 mod sharing;
+mod waiters;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -86,7 +87,7 @@ use quartet_replica::wire;
 use tokio::sync::{Notify, oneshot};
 
 use super::clock;
-use crate::partition::{Gauges, RELEASED_LEVEL, STRUCTURE_LEVEL};
+use crate::partition::{Gauges, LIST_LEVEL, RELEASED_LEVEL, STRUCTURE_LEVEL};
 use crate::service::replicated::Scope;
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
@@ -136,6 +137,7 @@ struct Inner {
     declared: DeclaredKeys,
     state: Mutex<State>,
     log: Arc<Log>,
+    waiters: Mutex<waiters::Waiters>,
     /// The threads of [`Runtime::compute`].
     computing: computing::Threads,
     /// Signals that the next deadline is earlier than before.
@@ -183,6 +185,7 @@ impl Runtime {
             declared,
             state: Mutex::new(state),
             log,
+            waiters: Mutex::default(),
             computing: computing::Threads::new(),
             rescheduled: Notify::new(),
         });
@@ -325,6 +328,15 @@ impl Runtime {
         self.0.shell.groups() == Some(1)
     }
 
+    /// False while the number of partitions is not known.
+    pub(in crate::service) fn has_several_partitions(&self) -> bool {
+        self.0.shell.groups() > Some(1)
+    }
+
+    pub(in crate::service) fn eviction_policy(&self) -> &'static str {
+        self.0.declared.eviction_policy(self.has_one_partition())
+    }
+
     pub(in crate::service) fn value_bytes_max(&self) -> usize {
         VALUE_BYTES_MAX.min(self.0.limits.value_bytes_max())
     }
@@ -332,6 +344,16 @@ impl Runtime {
     /// Whether the logs have the level for updates and transactions.
     pub(in crate::service) async fn supports_updates(&self) -> bool {
         self.reaches_level(RELEASED_LEVEL).await
+    }
+
+    /// Whether the logs have the level for lists, and the other commands that need one partition.
+    pub(in crate::service) async fn supports_lists(&self) -> bool {
+        self.reaches_level(LIST_LEVEL).await
+    }
+
+    /// Whether those commands work now.
+    pub(in crate::service) fn has_lists(&self) -> bool {
+        self.has_one_partition() && self.0.log.has_level(0, LIST_LEVEL)
     }
 
     /// Waits a little, because a new cluster and a member that has just started need a moment.

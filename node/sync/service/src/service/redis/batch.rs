@@ -308,7 +308,7 @@ impl Batch<'_> {
         arguments: &[Bytes],
     ) -> Result<(), Reply> {
         match scripts.prepare(&mut self.memory, command, arguments).await? {
-            Call::Step(step) => self.add_steps(database, vec![step], Combine::First),
+            Call::Step(step, _) => self.add_steps(database, vec![step], Combine::First),
             Call::Done(reply) => {
                 self.add_reply(reply).await;
                 Ok(())

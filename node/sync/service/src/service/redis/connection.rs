@@ -1,10 +1,13 @@
 //! One connection: executes its requests in order, and writes the replies to all that arrived together at once.
 //!
 //! This file has the loop over the requests. A request takes the first way that is open to it: [`hits`], the pipeline,
-//! which [`pipelined`] sends, or [`Session::execute`]. [`input`] and [`output`] have the two buffers.
+//! which [`pipelined`] sends, or [`Session::execute`]. [`blocking`] repeats that for a pop that waits. [`input`] and [`output`] have
+//! the two buffers, and [`leaving`] decides when the member ends the connection.
 
+mod blocking;
 mod hits;
 mod input;
+mod leaving;
 mod output;
 mod pipelined;
 
@@ -23,7 +26,7 @@ use quartet_security::{Port, ReadHalf, Security, WriteHalf};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::pipeline::Pipeline;
 use super::session::{ARGUMENT_BYTES, Session};
@@ -39,10 +42,6 @@ const REQUEST_COPIES: usize = 4;
 const OWN_BYTES: usize = 16 << 10;
 /// How long a client may take to log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// While the member drains, idle connections end after this time, so that clients connect to other members.
-const DRAIN: Duration = Duration::from_secs(1);
-/// The same for connections that are never idle. They end between two commands.
-const BUSY_DRAIN: Duration = Duration::from_secs(2);
 
 struct Connection {
     reader: ReadHalf,
@@ -61,8 +60,9 @@ struct Connection {
     has_more: bool,
     /// When requests have last arrived, or replies were last sent.
     collects_since: Instant,
-    /// When the first command arrived during the member's drain.
+    /// When the connection has noticed that the member drains.
     draining_since: Option<Instant>,
+    unanswered: leaving::Unanswered,
 }
 
 pub(super) fn refuse(stream: TcpStream) {
@@ -101,6 +101,7 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             has_more: false,
             collects_since: Instant::now(),
             draining_since: None,
+            unanswered: leaving::Unanswered::default(),
         }
         .run(&service)
         .await
@@ -114,11 +115,8 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
 impl Connection {
     /// Executes what has arrived and waits for more, until one side ends the connection.
     async fn run(mut self, service: &Service) -> io::Result<()> {
-        let mut draining = service.replicated.shell.draining();
-        let mut drained = pin!(async move {
-            draining.wait().await;
-            sleep(DRAIN).await;
-        });
+        let mut drain = pin!(leaving::drain(service));
+        let mut read_at = Instant::now();
         let login_until = Instant::now() + CLIENT_TIMEOUT;
         let mut arguments = Vec::new();
 
@@ -135,7 +133,7 @@ impl Connection {
             }
 
             let deadline = self.read_deadline(login_until);
-            let is_idle = self.input.is_empty() && self.session.queued_bytes().is_none();
+            let idle_end = self.idle_end(read_at).map(sleep_until);
             let read = async {
                 self.share.with_client(self.reader.read_buf(&mut self.input)).await.ok_or_else(slow)?
             };
@@ -145,7 +143,13 @@ impl Connection {
                 tokio::select! {
                     biased;
                     count = read => count?,
-                    () = &mut drained, if is_idle => return Ok(()),
+                    () = &mut drain, if self.draining_since.is_none() => {
+                        self.draining_since = Some(Instant::now());
+                        // A drain can end, and another one begin.
+                        drain.set(leaving::drain(service));
+                        continue;
+                    }
+                    Some(()) = OptionFuture::from(idle_end) => return Ok(()),
                     Some(()) = OptionFuture::from(self.session.subscriber().map(Subscriber::changed)) => continue,
                 }
             };
@@ -153,6 +157,7 @@ impl Connection {
                 return Ok(());
             }
 
+            read_at = Instant::now();
             self.share.moved(read_bytes);
             self.has_more = self.input.len() == self.input.capacity();
         }
@@ -171,6 +176,9 @@ impl Connection {
         let mut start = 0;
         self.collects_since = Instant::now();
         self.session.update_access();
+        if !self.session.is_in_multi() {
+            self.unanswered = leaving::Unanswered::default();
+        }
 
         loop {
             if self.session.subscriber().is_some() && !Box::pin(self.write_messages()).await? {
@@ -214,6 +222,10 @@ impl Connection {
                         continue;
                     }
 
+                    if !self.output.is_empty() && self.ends_with_replies() {
+                        return Ok(None);
+                    }
+
                     let bytes_before_flush = self.input.len();
                     if !self.output.is_empty() {
                         self.flush().await?;
@@ -237,7 +249,7 @@ impl Connection {
                 }
             }
 
-            if self.session.has_quit() {
+            if self.session.has_quit() || self.unanswered.ends_connection {
                 return Ok(None);
             }
             if self.output.len() >= OWN_BYTES {
@@ -250,17 +262,7 @@ impl Connection {
         }
     }
 
-    /// Whether the member drains, and takes no more commands of this connection.
-    fn must_end(&mut self, service: &Service) -> bool {
-        if !service.replicated.shell.is_draining() {
-            self.draining_since = None;
-            return false;
-        }
-        let since = self.draining_since.get_or_insert_with(Instant::now);
-        service.redis.closing.is_closed() || since.elapsed() >= BUSY_DRAIN
-    }
-
-    /// Executes the request at this place of the input, or adds it to the pipeline. False if there is no memory for it.
+    /// Executes the request at this place of the input, or adds it to the pipeline. False if the connection must end.
     async fn take_request(
         &mut self,
         service: &Service,
@@ -283,15 +285,20 @@ impl Connection {
             arguments: arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect(),
         };
 
+        self.unanswered.add(&step);
         let classified = self.session.classify(&step, is_alone);
         if classified.is_none() {
             self.send_pipeline(service).await?;
         } else if self.pipeline.is_full() {
             self.send_full_pipeline(service).await?;
         }
-        match classified {
-            Some((class, name)) => self.pipeline.add(class, service.cache.partition(&name), name, step),
-            None => self.execute_alone(step.arguments).await,
+
+        if let Some((class, name)) = classified {
+            self.pipeline.add(class, service.cache.partition(&name), name, step);
+        } else if let Some(wait) = self.wait_of(&step) {
+            return Box::pin(self.execute_blocking(service, step, wait)).await;
+        } else {
+            self.execute_alone(step.arguments).await;
         }
 
         if self.has_late_replies() {

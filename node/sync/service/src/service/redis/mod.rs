@@ -26,7 +26,8 @@
 //! | hit | a `GET` of a small value that this member has | 2 to 7 | the value goes straight into the output: `connection/hits.rs` |
 //! | pipeline | small commands for one key each, and `PUBLISH` | 2 and 3 | they are checked and collected while more arrive, even if there is only one: [`pipeline`]. Then each group goes to stage 4: `connection/pipelined.rs` |
 //! | run | neighboring groups of a pipeline for one partition | 4 | they travel as one request: [`run`] |
-//! | transaction | a MULTI with keys, `RENAME`, `MSETNX` | 3, and 4 if it has several keys | the commands are isolated from other clients: [`transaction`] |
+//! | transaction | a MULTI with keys, `RENAME`, `MSETNX`, `LMOVE`, `BLPOP`, a script with several keys | 3, and 4 if it has several keys | the commands are isolated from other clients: [`transaction`] |
+//! | blocking | `BLPOP` and its like outside of a MULTI | | the connection repeats the transaction until it finds an element: `connection/blocking.rs` |
 //!
 //! So an `INCR` usually takes the pipeline, and continues at stage 4 as a program. Several `GET`s are answered as hits up
 //! to the first one that is no hit. That one and the rest join the pipeline, which fetches the missing lines together and
@@ -182,13 +183,16 @@ impl Service {
         let help = "1 if the room for durable keys is full or almost full, with the keys that use the most";
         registry.register("cache_durable_full", help, full);
 
-        let bytes: u64 = self.gauges.iter().map(|gauges| gauges.durable_bytes.load(Ordering::Relaxed)).sum();
         let help = "Size of the durable keys of all partitions, as counted towards their limit";
         registry.register(
             "cache_durable_bytes",
             help,
-            ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX)),
+            ConstGauge::new(i64::try_from(self.durable_bytes()).unwrap_or(i64::MAX)),
         );
+    }
+
+    fn durable_bytes(&self) -> u64 {
+        self.gauges.iter().map(|gauges| gauges.durable_bytes.load(Ordering::Relaxed)).sum()
     }
 }
 

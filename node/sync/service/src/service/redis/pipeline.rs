@@ -58,7 +58,8 @@ pub(super) fn classify(
     command: &Command,
     step: &Step,
 ) -> Option<(Class, String)> {
-    if size(step) > SMALL_BYTES.min(service.cache.value_bytes_max()) {
+    let awaits_level = command.needs_one_partition && !service.cache.has_lists();
+    if awaits_level || size(step) > SMALL_BYTES.min(service.cache.value_bytes_max()) {
         return None;
     }
 

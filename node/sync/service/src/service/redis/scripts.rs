@@ -50,8 +50,8 @@ struct Source {
 /// What is left to do for a command.
 pub(super) enum Call {
     Done(Reply),
-    /// The home of its key must run the script.
-    Step(Step),
+    /// The home of these keys must run the script.
+    Step(Step, Vec<Bytes>),
 }
 
 impl Scripts {
@@ -78,8 +78,10 @@ impl Scripts {
         let (keys, rest) = rest
             .split_at_checked(count)
             .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))?;
-        if count > 1 {
-            return Err(Reply::unsupported(format!("a script may have at most one key, not {count}")));
+        if count > 1 && self.service.cache.has_several_partitions() {
+            return Err(Reply::unsupported(format!(
+                "a script may have at most one key, not {count}, unless the cluster has partitions: 1"
+            )));
         }
 
         let source = if command.name == "eval" {
@@ -96,9 +98,9 @@ impl Scripts {
         }
         memory.hold(0).await?;
 
-        if let [key] = keys {
-            let arguments = [&[Bytes::from("eval"), key.clone(), source], rest].concat();
-            return Ok(Call::Step(Step { arguments }));
+        if let [key, further_keys @ ..] = keys {
+            let arguments = [&[Bytes::from("eval"), key.clone(), source], further_keys, rest].concat();
+            return Ok(Call::Step(Step { arguments }, keys.to_vec()));
         }
         self.run_without_key(memory, &source, rest).await.map(Call::Done)
     }
@@ -263,6 +265,11 @@ impl Sources {
         }
         bytes
     }
+}
+
+/// For the arguments of `EVAL` or `EVALSHA`.
+pub(super) fn has_several_keys(arguments: &[Bytes]) -> bool {
+    arguments.get(2).is_some_and(|count| number(count).is_ok_and(|count| count > 1))
 }
 
 /// The script that an `EVAL` or a `SCRIPT LOAD` sends.

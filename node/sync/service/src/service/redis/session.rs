@@ -2,12 +2,14 @@
 //!
 //! [`Session::execute`] checks the command with [`access`]. Inside of a MULTI, [`multi`] queues it. Otherwise it goes to a
 //! [`Batch`] or a [`Transaction`], and so does the queue at `EXEC`. [`local`] answers the commands that need no other
-//! member. [`short_ways`] tells the connection which commands can bypass all this.
+//! member. [`short_ways`] tells the connection which commands can bypass all this. [`watch`] has the keys that `EXEC`
+//! depends on.
 
 mod access;
 mod local;
 mod multi;
 mod short_ways;
+mod watch;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quartet_redis::command::{Command, Kind, shown};
 use quartet_redis::purpose::{Fills, Part};
+use quartet_redis::watch::changed;
 use quartet_redis::{Reply, key};
 use quartet_security::{Peer, Security};
 
@@ -28,6 +31,7 @@ use crate::service::channels::Subscriber;
 use crate::service::transit::Share;
 use access::{Access, Login};
 use multi::Queued;
+use watch::Watched;
 
 /// What an argument counts as, besides its bytes.
 pub(super) const ARGUMENT_BYTES: usize = 64;
@@ -45,6 +49,7 @@ pub(super) struct Session {
     name: Option<Bytes>,
     /// Some between `MULTI` and its end.
     transaction: Option<Queued>,
+    watched: Watched,
     scripts: Scripts,
     fills: Fills,
     subscriber: Option<Subscriber>,
@@ -89,6 +94,7 @@ impl Session {
             database: 0,
             name: None,
             transaction: None,
+            watched: Watched::default(),
             fills: Fills::default(),
             subscriber: None,
             has_quit: false,
@@ -124,14 +130,33 @@ impl Session {
         let reply = match (command.name, &mut self.transaction) {
             ("multi", _) => self.begin_multi(),
             ("discard", _) => self.discard_multi(),
-            ("exec", _) => match self.end_multi() {
-                Ok(commands) => Reply::array(self.run(commands, share, Origin::Exec).await),
-                Err(error) => error,
-            },
+            ("exec", _) => self.exec(share).await,
+            ("watch", _) => {
+                self.watch(&arguments[1..], share).await.map_or_else(|error| error, |()| Reply::ok())
+            }
             (name, Some(queued)) if name != "quit" => queued.add(arguments),
             _ => self.run_single(arguments, part, share).await,
         };
         Some(reply)
+    }
+
+    async fn exec(&mut self, share: &mut Share) -> Reply {
+        if self.transaction.is_none() {
+            return Reply::error("EXEC without MULTI");
+        }
+        let watched = std::mem::take(&mut self.watched);
+        let commands = match self.end_multi() {
+            Ok(commands) => commands,
+            Err(error) => return error,
+        };
+
+        let count = commands.len();
+        match self.run(commands, watched, share, Origin::Exec).await {
+            Ok(replies) => Reply::array(replies),
+            Err(error) if error == changed() => Reply::nil_array(),
+            Err(error) if count == 0 => error,
+            Err(error) => Reply::array(vec![error; count]),
+        }
     }
 
     /// Runs a command outside of a MULTI. `part` is its part in a fill, if any.
@@ -145,8 +170,10 @@ impl Session {
         let is_optional = self.is_optional_write(&arguments, &part);
         let origin = if matches!(part, Part::Write(..)) { Origin::Fill } else { Origin::Single };
 
-        let mut replies = self.run(vec![arguments], share, origin).await;
-        let reply = replies.pop().unwrap_or_else(Reply::unknown);
+        let reply = match self.run(vec![arguments], Watched::default(), share, origin).await {
+            Ok(mut replies) => replies.pop().unwrap_or_else(Reply::unknown),
+            Err(error) => error,
+        };
         self.fills.end(part, &reply, Instant::now());
 
         // With nil, a cache goes on without the key, and a lock is not acquired.
@@ -163,24 +190,38 @@ impl Session {
         !has_get && self.service.redis.filled().contains(&name, value)
     }
 
-    /// Returns one reply for each command.
-    async fn run(&mut self, commands: Vec<Vec<Bytes>>, share: &mut Share, origin: Origin) -> Vec<Reply> {
+    /// Returns one reply for each command, or one error for all.
+    async fn run(
+        &mut self,
+        commands: Vec<Vec<Bytes>>,
+        watched: Watched,
+        share: &mut Share,
+        origin: Origin,
+    ) -> Result<Vec<Reply>, Reply> {
         let sources: Vec<_> = commands.iter().filter_map(|arguments| scripts::source(arguments)).collect();
-
-        let replies = if !needs_isolation(&commands, origin) {
-            self.run_by_key(commands, share, origin).await
-        } else if self.service.cache.supports_updates().await {
-            Box::pin(self.run_isolated(commands, share)).await
+        let cache = &self.service.cache;
+        let is_isolated = !watched.is_empty() || needs_isolation(&commands, origin);
+        let is_supported = if needs_lists(&commands) && !cache.has_several_partitions() {
+            cache.supports_lists().await
         } else {
-            vec![not_upgraded(); commands.len()]
+            !is_isolated || cache.supports_updates().await
         };
 
+        let outcome = if !is_supported {
+            Err(not_upgraded())
+        } else if is_isolated {
+            Box::pin(self.run_isolated(commands, watched, share)).await
+        } else {
+            Ok(self.run_by_key(commands, share, origin).await)
+        };
+
+        let replies = outcome.as_deref().unwrap_or_else(std::slice::from_ref);
         // The client may count a script as sent, whatever the reply.
         if !sources.is_empty() && replies.iter().any(|reply| is_interruption(reply) || *reply == skipped()) {
             self.scripts.remember_all(sources);
         }
         self.is_interrupted |= replies.iter().any(is_interruption);
-        replies
+        outcome
     }
 
     async fn run_by_key(
@@ -206,13 +247,18 @@ impl Session {
         batch.finish().await
     }
 
-    async fn run_isolated(&mut self, commands: Vec<Vec<Bytes>>, share: &mut Share) -> Vec<Reply> {
+    async fn run_isolated(
+        &mut self,
+        commands: Vec<Vec<Bytes>>,
+        watched: Watched,
+        share: &mut Share,
+    ) -> Result<Vec<Reply>, Reply> {
         let service = Arc::clone(&self.service);
-        let count = commands.len();
         // A transaction that fails also undoes its `SELECT`, `HELLO`, `CLIENT SETNAME` and `AUTH`.
         let chosen = (self.database, self.is_resp3, self.name.clone(), self.login.clone());
 
         let mut transaction = Transaction::new(&service, share);
+        watched.guard(&mut transaction)?;
         for arguments in commands {
             // The check is repeated, because a token may have changed since the command was queued.
             match self.allowed(&arguments) {
@@ -225,11 +271,18 @@ impl Session {
             }
         }
 
-        transaction.finish().await.unwrap_or_else(|error| {
+        transaction.finish().await.inspect_err(|_| {
             (self.database, self.is_resp3, self.name, self.login) = chosen;
             self.update_access();
-            vec![error; count]
         })
+    }
+
+    pub(super) fn service(&self) -> &Service {
+        &self.service
+    }
+
+    pub(super) fn database(&self) -> u8 {
+        self.database
     }
 
     pub(super) fn is_resp3(&self) -> bool {
@@ -258,12 +311,25 @@ impl Session {
 }
 
 fn needs_isolation(commands: &[Vec<Bytes>], origin: Origin) -> bool {
-    let mut known = commands.iter().filter_map(|arguments| Command::named(arguments.first()?));
-    known.any(|command| match command.kind {
-        Kind::Moving => true,
+    known(commands).any(|(command, arguments)| match command.kind {
+        Kind::MultiKey => true,
+        Kind::Script if scripts::has_several_keys(arguments) => true,
         Kind::Key | Kind::Keys(..) | Kind::Script => origin == Origin::Exec,
         _ => false,
     })
+}
+
+/// Whether a command needs the level of lists.
+fn needs_lists(commands: &[Vec<Bytes>]) -> bool {
+    known(commands).any(|(command, arguments)| match command.kind {
+        Kind::Script => scripts::has_several_keys(arguments),
+        Kind::Connection => false,
+        _ => command.needs_one_partition,
+    })
+}
+
+fn known(commands: &[Vec<Bytes>]) -> impl Iterator<Item = (&'static Command, &[Bytes])> {
+    commands.iter().filter_map(|arguments| Some((Command::named(arguments.first()?)?, &arguments[..])))
 }
 
 pub(in crate::service) fn unknown_subcommand(given: &[u8], known: &str) -> Reply {

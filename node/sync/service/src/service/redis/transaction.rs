@@ -1,5 +1,5 @@
-//! A MULTI, or a single `RENAME` or `MSETNX`. It is isolated, its writes take effect in the order sent, and a full room
-//! refuses it before any effect.
+//! A MULTI, or a single command whose keys depend on each other, such as `RENAME`, `BLPOP` or a script. It is isolated, its writes
+//! take effect in the order sent, and a full room refuses it before any effect.
 //!
 //! This module turns the commands into one list of *actions* on keys, and changes no key. [`execution`] sends the list to
 //! the homes. A [`listing`] is read before that, and messages are published after it.
@@ -12,10 +12,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quartet_redis::collection::is_collection;
-use quartet_redis::command::{Combine, Command, Kind, Step, wrong_count};
+use quartet_redis::command::{Combine, Command, Kind, Step};
 use quartet_redis::operation::{Slot, check_size};
 use quartet_redis::run::Action;
-use quartet_redis::{Reply, key};
+use quartet_redis::watch::{STAMP, UNCHANGED};
+use quartet_redis::{Reply, key, multi_key};
 
 use super::cache::{full, is_interruption, skipped, unavailable};
 use super::database;
@@ -125,6 +126,22 @@ impl<'a> Transaction<'a> {
         }
     }
 
+    /// Adds a command that answers with the stamp of the key.
+    pub(super) fn read_stamp(&mut self, name: String) -> Result<(), Reply> {
+        let planned = self.plan_action([name], bare_step(STAMP), false)?;
+        self.planned.push(planned);
+        Ok(())
+    }
+
+    /// Makes the transaction fail without effect, unless the key still has this stamp.
+    pub(super) fn require_stamp(&mut self, name: String, stamp: Bytes) -> Result<(), Reply> {
+        let mut step = bare_step(UNCHANGED);
+        step.arguments.push(stamp);
+        let action = Action { keys: vec![self.position(name)?], step, is_silent: true };
+        self.first_items.push(Item { action, writes: false, destination: Destination::Nobody });
+        Ok(())
+    }
+
     /// One reply for each command, or an error for all.
     pub(super) async fn finish(mut self) -> Result<Vec<Reply>, Reply> {
         if let Some(error) = self.refusal {
@@ -167,10 +184,13 @@ impl<'a> Transaction<'a> {
             (Kind::Script, _) | (_, "script") => {
                 match scripts.prepare(&mut self.memory, command, &arguments).await? {
                     Call::Done(reply) => Ok(Planned::Done(reply)),
-                    Call::Step(step) => self.plan_steps(database, command, vec![step], Combine::First),
+                    Call::Step(step, keys) => {
+                        self.check_sizes(&step)?;
+                        self.plan_action(names(database, &keys)?, step, true)
+                    }
                 }
             }
-            (Kind::Moving, _) => self.plan_move(database, command, arguments),
+            (Kind::MultiKey, _) => self.plan_multi_key(database, Step { arguments }),
             (Kind::Channels, _) => {
                 let command = Step { arguments };
                 channels::check(&command).map(|()| Planned::Channels(command))
@@ -196,10 +216,7 @@ impl<'a> Transaction<'a> {
     ) -> Result<Planned, Reply> {
         let names: Vec<_> =
             steps.iter().map(|step| key::name(database, step.key())).collect::<Result<_, _>>()?;
-        let bytes_max = self.service.cache.value_bytes_max();
-        for argument in steps.iter().flat_map(|step| &step.arguments) {
-            check_size(argument, bytes_max)?;
-        }
+        steps.iter().try_for_each(|step| self.check_sizes(step))?;
 
         let first = self.replies.len();
         for (name, step) in names.into_iter().zip(steps) {
@@ -210,26 +227,32 @@ impl<'a> Transaction<'a> {
         Ok(Planned::Replies(first..self.replies.len(), combine))
     }
 
-    /// `RENAME`, `RENAMENX` or `MSETNX`: one action with several keys.
-    fn plan_move(
-        &mut self,
-        database: u8,
-        command: &Command,
-        arguments: Vec<Bytes>,
-    ) -> Result<Planned, Reply> {
-        let mut keys: Vec<_> = arguments[1..].iter().collect();
-        if command.name == "msetnx" {
-            let (pairs, []) = arguments[1..].as_chunks() else { return Err(wrong_count(command.name)) };
-            pairs
-                .iter()
-                .try_for_each(|[_, value]| check_string(value, self.service.cache.value_bytes_max()))?;
-            keys = pairs.iter().map(|[key, _]| key).collect();
-        }
-        let names: Vec<_> = keys.into_iter().map(|key| key::name(database, key)).collect::<Result<_, _>>()?;
+    fn check_sizes(&self, step: &Step) -> Result<(), Reply> {
+        step.arguments
+            .iter()
+            .try_for_each(|argument| check_size(argument, self.service.cache.value_bytes_max()))
+    }
 
+    fn plan_multi_key(&mut self, database: u8, step: Step) -> Result<Planned, Reply> {
+        let keys = multi_key::keys(&step)?;
+        if step.is("msetnx") {
+            for value in step.arguments.iter().skip(2).step_by(2) {
+                check_string(value, self.service.cache.value_bytes_max())?;
+            }
+        }
+        self.plan_action(names(database, keys)?, step, true)
+    }
+
+    /// Adds a command that is one action with these keys.
+    fn plan_action(
+        &mut self,
+        names: impl IntoIterator<Item = String>,
+        step: Step,
+        writes: bool,
+    ) -> Result<Planned, Reply> {
         let keys = names.into_iter().map(|name| self.position(name)).collect::<Result<_, _>>()?;
         let at = self.expect_reply();
-        self.push(keys, Step { arguments }, true, Destination::Client(at));
+        self.push(keys, step, writes, Destination::Client(at));
         Ok(Planned::Replies(at..at + 1, Combine::First))
     }
 
@@ -316,6 +339,14 @@ impl<'a> Transaction<'a> {
 /// Whether this error of one command keeps all commands from running.
 fn refuses_transaction(error: &Reply) -> bool {
     is_interruption(error) || [full(), too_large(), NoMemory.into()].contains(error)
+}
+
+/// The names of the keys in the cache.
+pub(super) fn names<'a>(
+    database: u8,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<Vec<String>, Reply> {
+    keys.into_iter().map(|key| key::name(database, key)).collect()
 }
 
 /// A step without arguments. The home ignores the key in it.

@@ -1,4 +1,4 @@
-//! A durable set that clients change by edits. It grows and shrinks across the size from which it is a structure.
+//! A durable set or list that clients change by edits. It grows and shrinks across the size from which it is a structure.
 //!
 //! Each client reads the key, and then writes it. All writes of one revision have the same edit, so the members of the
 //! next revision are known even if the outcome of a write is not.
@@ -18,12 +18,24 @@ use crate::rng::Rng;
 use crate::system::{Call, Reply, Step};
 
 const NAME: &str = "set";
-/// With more than half of them, the set is large.
+/// With more than half of them, the collection is large.
 const MEMBERS: u64 = 16;
 const MEMBER_BYTES: usize = 2000;
 
+/// The position of the first element that `RPUSH` adds.
+const FIRST_POSITION: u64 = (1 << 63) + 1;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Set,
+    /// It has its members in their order.
+    List,
+}
+
 #[derive(Default)]
 pub(super) struct Collection {
+    /// Chosen at the first write.
+    kind: Option<Kind>,
     /// The latest revision that a client has learned of, and its members.
     revision: u64,
     members: BTreeSet<u64>,
@@ -33,7 +45,7 @@ pub(super) struct Collection {
     epochs: BTreeMap<u32, u64>,
     /// By client: the revision that was known when it sent its query.
     asked: BTreeMap<u32, u64>,
-    /// Edits that were applied to the large set.
+    /// Edits that were applied to the large collection.
     pub(super) edited: u64,
 }
 
@@ -45,13 +57,15 @@ impl Collection {
             return Call::Query(partition::Query { kind }.encode_to_vec().into());
         };
 
+        let kind =
+            *self.kind.get_or_insert_with(|| if step.rng.chance(500) { Kind::Set } else { Kind::List });
         let next = self.next.get_or_insert_with(|| changed(&self.members, step.rng));
         let mut put = Put { epoch, name: NAME.into(), revision: self.revision, ..Put::default() };
         let mut edits = BTreeMap::new();
         if self.revision == 0 {
-            put.value = Some(stored_form(next).into());
+            put.value = Some(stored_form(kind, next).into());
         } else {
-            edits.insert(NAME.to_owned(), edit(&self.members, next));
+            edits.insert(NAME.to_owned(), edit(kind, &self.members, next));
         }
         command::Kind::Writes(Writes { puts: vec![put], edits, ..Writes::default() }).into()
     }
@@ -66,8 +80,9 @@ impl Collection {
                 self.epochs.insert(client, epoch);
                 self.learn(revision)?;
                 if revision < asked || (revision == self.revision && !self.is_value(&value)) {
-                    let detail =
-                        format!("the set has other members at revision {revision}, after {asked} was known");
+                    let detail = format!(
+                        "the collection has other members at revision {revision}, after {asked} was known"
+                    );
                     return Err(Violation::new(Invariant::Cache, detail));
                 }
                 Ok(())
@@ -78,8 +93,12 @@ impl Collection {
 
     fn learn(&mut self, revision: u64) -> Result<(), Violation> {
         if revision > self.revision {
-            let unwritten =
-                || Violation::new(Invariant::Cache, format!("nobody wrote revision {revision} of the set"));
+            let unwritten = || {
+                Violation::new(
+                    Invariant::Cache,
+                    format!("nobody wrote revision {revision} of the collection"),
+                )
+            };
             self.edited += u64::from(self.is_large());
             self.members = self.next.take().ok_or_else(unwritten)?;
             self.revision = revision;
@@ -96,6 +115,13 @@ impl Collection {
             return is_head(value) == self.is_large() && value.is_empty() == self.members.is_empty();
         }
         let mut slot = Slot { value: Some(value.clone()), ..Slot::default() };
+        if self.kind == Some(Kind::List) {
+            let all = slot.apply(&Command { arguments: ["lrange", NAME, "0", "-1"].map(Bytes::from).into() });
+            return all
+                == quartet_redis::Reply::array(
+                    self.members.iter().map(|it| quartet_redis::Reply::Bulk(name(*it))),
+                );
+        }
         let has = |member: &u64| run(&mut slot, "sismember", [*member]) == quartet_redis::Reply::Integer(1);
         Elements::decode(value).is_some() && (0..MEMBERS).filter(has).eq(self.members.iter().copied())
     }
@@ -108,20 +134,33 @@ fn changed(members: &BTreeSet<u64>, rng: &mut Rng) -> BTreeSet<u64> {
     members.symmetric_difference(&flipped).copied().chain([0]).collect()
 }
 
-fn edit(before: &BTreeSet<u64>, after: &BTreeSet<u64>) -> Edit {
+fn edit(kind: Kind, before: &BTreeSet<u64>, after: &BTreeSet<u64>) -> Edit {
+    let pair = |member: u64| match kind {
+        Kind::Set => (name(member), Bytes::new()),
+        Kind::List => (Bytes::copy_from_slice(&(FIRST_POSITION + member).to_be_bytes()), name(member)),
+    };
+
     let mut edit = Edit::default();
-    for member in before.difference(after) {
-        edit.remove(&name(*member));
+    for (name, _) in before.difference(after).copied().map(pair) {
+        edit.remove(&name);
     }
-    for member in after.difference(before) {
-        edit.set(&name(*member), b"");
+    for (name, item) in after.difference(before).copied().map(pair) {
+        edit.set(&name, &item);
     }
     edit
 }
 
-fn stored_form(members: &BTreeSet<u64>) -> Bytes {
+fn stored_form(kind: Kind, members: &BTreeSet<u64>) -> Bytes {
     let mut slot = Slot { value_bytes_max: usize::MAX, ..Slot::default() };
-    run(&mut slot, "sadd", members.iter().copied());
+    if kind == Kind::Set {
+        run(&mut slot, "sadd", members.iter().copied());
+    } else {
+        // So each member gets its own position.
+        run(&mut slot, "rpush", 0..MEMBERS);
+        for other in (0..MEMBERS).filter(|other| !members.contains(other)) {
+            slot.apply(&Command { arguments: vec!["lrem".into(), NAME.into(), "0".into(), name(other)] });
+        }
+    }
     slot.value.unwrap_or_default()
 }
 

@@ -10,15 +10,19 @@ use bytes::Bytes;
 use prost::Message as _;
 use quartet_cache::job::{Change, Done, Job, Task, Value};
 use quartet_cache::structure::Structure;
-use quartet_redis::collection::{Edit, is_collection};
+use quartet_redis::collection::{Edit, is_collection, is_list};
 use quartet_redis::declared::Durability;
 use quartet_redis::durable::{Put, counted_bytes};
 use quartet_redis::operation::Slot;
 use quartet_redis::program::Program;
 use quartet_redis::purpose::is_large_data;
+use quartet_redis::watch::Stamp;
 
 use super::{Runtime, clock, large};
 use crate::service::redis::unix_ms;
+
+/// The waiters of a longer list were woken by its first elements, and wake each other.
+const ANNOUNCED_LIST_BYTES_MAX: usize = 16 << 10;
 
 /// A value, with its structure if it is a large collection.
 #[derive(Clone)]
@@ -32,6 +36,8 @@ pub(super) struct Ended {
     pub(super) done: Done,
     /// See [`Job::structure`].
     pub(super) structure: Option<Structure>,
+    /// For how many new elements of a list its waiters must be woken.
+    pub(super) added_elements: usize,
 }
 
 #[derive(Clone)]
@@ -68,6 +74,11 @@ impl Runtime {
         let began = clock::now();
         let declared = self.0.declared.durability(&job.key);
         let mut slot = self.new_slot(job.partition, before.as_ref(), began);
+        slot.stamp = match before.as_ref().map(|before| before.value.revision) {
+            None => Stamp::Missing { term: job.term, changes: job.change_count },
+            Some(0) => Stamp::Evictable(job.value_version),
+            Some(revision) => Stamp::Durable(revision),
+        };
         if let Some(Whole { value: Value { revision: revision @ 1.., .. }, .. }) = &before
             && declared.is_none()
             && let Some(keys) = self.0.log.keys(job.partition)
@@ -115,6 +126,7 @@ impl Runtime {
             value_bytes_max: self.value_bytes_max(),
             collection_bytes_max: has_structures.then(|| self.0.limits.value_bytes_max()),
             edit: logs_edits.then(Edit::default),
+            refuses_lists: !self.has_lists(),
             ..Slot::default()
         };
         if let Some(structure) = before.and_then(|before| before.structure.as_ref()) {
@@ -170,7 +182,31 @@ impl Draft {
 
     /// Whether the key must be durable because the job leaves it without a TTL. Such a key never stays in memory instead.
     pub(super) fn lacks_ttl(&self) -> bool {
-        self.is_durable_without_ttl && self.slot.value.is_some() && self.slot.ttl_ms.is_none()
+        self.is_durable_without_ttl && self.slot.value.is_some() && !self.has_ttl()
+    }
+
+    /// The TTL of a list does not count here, because a list is never a cached value.
+    fn has_ttl(&self) -> bool {
+        self.slot.ttl_ms.is_some() && !self.is_list()
+    }
+
+    fn is_list(&self) -> bool {
+        self.slot.value.as_deref().is_some_and(is_list)
+    }
+
+    /// Whether the key is a list or missing, both before the job and now. Being created and deleted then changes nothing about
+    /// its durability, so such changes can share an entry of the log.
+    pub(super) fn stays_list(&self) -> bool {
+        self.before.as_ref().is_none_or(|before| is_list(&before.value.bytes))
+            && (self.slot.value.is_none() || self.is_list())
+    }
+
+    fn added_elements(&self) -> usize {
+        if self.is_list() && self.bytes_before <= ANNOUNCED_LIST_BYTES_MAX {
+            self.slot.added_elements
+        } else {
+            0
+        }
     }
 
     /// Whether a key that [needs the log](Self::needs_log) has no other reason for that than a missing TTL.
@@ -181,8 +217,7 @@ impl Draft {
 
     /// Whether a key that [needs the log](Self::needs_log) is evictable from now on.
     pub(super) fn leaves_log(&self) -> bool {
-        self.declared == Some(Durability::Evictable)
-            || (self.is_durable_until_ttl() && self.slot.ttl_ms.is_some())
+        self.declared == Some(Durability::Evictable) || (self.is_durable_until_ttl() && self.has_ttl())
     }
 
     /// See [`Job::is_value_outdated`].
@@ -233,13 +268,14 @@ impl Draft {
 
     /// `stored`: what the log has answered to [`Self::put`].
     pub(super) fn committed(self, stored: Option<Whole>) -> Ended {
+        let added_elements = self.added_elements();
         let Self { before, slot, answer, shared, .. } = self;
         let (stored, of_log) = stored.map(|stored| (stored.value, stored.structure)).unzip();
 
         let structure = slot.large.map(|own| of_log.flatten().unwrap_or_else(|| large::of_log(own)));
         let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
         let done = Done { value, change: Change::Committed, existed: before.is_some(), answer, shared };
-        Ended { done, structure }
+        Ended { done, structure, added_elements }
     }
 
     /// After [`Self::removal`], the value is only in memory.
@@ -256,6 +292,7 @@ impl Draft {
             return self.only_read();
         }
 
+        let added_elements = self.added_elements();
         let Self { before, slot, answer, shared, began, .. } = self;
         let existed = before.is_some();
         let expires_at = if slot.is_ttl_changed {
@@ -265,7 +302,11 @@ impl Draft {
         };
         let structure = large::of_slot(&slot);
         let value = slot.value.map(|bytes| Value { bytes, expires_at, revision: 0 });
-        Ended { done: Done { value, change: Change::InMemory, existed, answer, shared }, structure }
+        Ended {
+            done: Done { value, change: Change::InMemory, existed, answer, shared },
+            structure,
+            added_elements,
+        }
     }
 
     /// Drops all changes.
@@ -273,7 +314,7 @@ impl Draft {
         let Self { before, answer, shared, .. } = self;
         let (value, structure) = before.map(|before| (before.value, before.structure)).unzip();
         let done = Done { existed: value.is_some(), value, change: Change::None, answer, shared };
-        Ended { done, structure: structure.flatten() }
+        Ended { done, structure: structure.flatten(), added_elements: 0 }
     }
 
     /// Keeps a structure that was built for this job, so that the next one need not build it again.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quartet_cache::Cache;
-use quartet_cache::job::{Job, Task};
+use quartet_cache::job::{Done, Job, Task};
 use quartet_cache::message::Refusal;
 use quartet_redis::program::Program;
 
@@ -31,12 +31,12 @@ impl Runtime {
         }
 
         match self.run_if_quick(&job, &program) {
-            Some(draft) if !draft.needs_log() => finish(cache, &mut job, Ok(draft.in_memory())),
+            Some(draft) if !draft.needs_log() => self.finish(cache, &mut job, Ok(draft.in_memory())),
             draft => {
                 let this = self.clone();
                 tokio::spawn(async move {
                     let ended = this.run(&mut job, program, draft).await;
-                    this.step(|cache, _| finish(cache, &mut job, ended));
+                    this.step(|cache, _| this.finish(cache, &mut job, ended));
                 });
             }
         }
@@ -87,6 +87,18 @@ impl Runtime {
         let ran = self.compute(move || (clock::now() < latest_start).then(|| draft.run(&program))).await;
         ran.flatten().ok_or(Refusal::Late)
     }
+
+    fn finish(&self, cache: &mut Cache, job: &mut Job, ended: Result<Ended, Refusal>) {
+        let finished = ended.map(|ended| self.conclude(job, ended));
+        cache.finish(clock::now(), job, finished);
+    }
+
+    /// Prepares a job for one key, or a part of a run, for its finish. A pop that this wakes waits behind the job.
+    pub(super) fn conclude(&self, job: &mut Job, Ended { done, structure, added_elements }: Ended) -> Done {
+        self.announce_elements(&job.key, added_elements);
+        job.structure = structure;
+        done
+    }
 }
 
 /// A plain read or write has an empty program. None if the program cannot be decoded.
@@ -95,12 +107,4 @@ pub(super) fn program(task: &Task) -> Option<Program> {
         Task::Update(program) => Program::decode(program.clone()).ok(),
         Task::Read | Task::Write { .. } => Some(Program::default()),
     }
-}
-
-fn finish(cache: &mut Cache, job: &mut Job, ended: Result<Ended, Refusal>) {
-    let finished = ended.map(|Ended { done, structure }| {
-        job.structure = structure;
-        done
-    });
-    cache.finish(clock::now(), job, finished);
 }

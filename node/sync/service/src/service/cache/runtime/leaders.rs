@@ -91,6 +91,9 @@ impl Runtime {
             state.cache.update_leader(now, u32::from(group.0), leader(standing));
         }
         self.run_effects(state);
+        if before != standings {
+            self.remind_all_lists();
+        }
         if leads_new_term {
             tokio::spawn(self.clone().take_over());
         }

@@ -10,7 +10,7 @@ use prost::Message as _;
 use quartet_cache::message::{Kind, Message};
 use quartet_raft::MemberId;
 
-use super::Runtime;
+use super::{Runtime, waiters};
 
 /// Messages to one member are sent together up to this size.
 const BUNDLE_BYTES: usize = 32 << 10;
@@ -36,6 +36,10 @@ impl Runtime {
     }
 
     pub(in crate::service) fn receive(&self, from: MemberId, body: Bytes) {
+        if let [waiters::MARK, hint @ ..] = &*body {
+            return self.receive_hint(hint);
+        }
+
         // A value in a bundle is copied, or it would keep the others in memory.
         let message =
             if body.len() <= 2 * BUNDLE_BYTES { Message::decode(&*body) } else { Message::decode(body) };

@@ -4,7 +4,8 @@
 //! for other prefixes than the one that has filled the room, and a last part by the guessed
 //! [purpose](quartet_redis::purpose) of a key. The home decides all this, so members need not agree.
 //!
-//! Data that is durable for lack of a TTL gets less of the reserve, so that locks find room when it has filled its part.
+//! Data that is durable for lack of a TTL gets less of the reserve, so that locks find room when it has filled its part. Pushes
+//! get even less than the room, so that workers can still record the jobs that they pop, and so empty the lists.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -62,8 +63,17 @@ impl Runtime {
         self.of_partition(capacity.min(self.0.limits.bytes_max as u64) / 2)
     }
 
+    /// The part of the room that pushes may use.
+    pub(super) fn push_room_bytes(&self) -> u64 {
+        self.room_bytes() / 10 * 9
+    }
+
     /// The limit of the partition, with the part of the reserve that this key may use.
     pub(super) fn bytes_max_for(&self, partition: u32, name: &str, draft: &Draft, is_fill: bool) -> u64 {
+        if draft.slot.is_pushed {
+            return self.push_room_bytes();
+        }
+
         let value = draft.slot.judged_value();
         // Existing keys can still grow a little when new ones are refused.
         let exists = draft.revision() > 0;

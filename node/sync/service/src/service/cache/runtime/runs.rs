@@ -46,11 +46,8 @@ impl Runtime {
         let this = self.clone();
         tokio::spawn(async move {
             let finished = this.run_parts(&mut job).await.map(|Ran { report, ended, shared }| {
-                let mut parts = Vec::with_capacity(ended.len());
-                for (part, Ended { done, structure }) in job.parts.iter_mut().zip(ended) {
-                    part.structure = structure;
-                    parts.push(done);
-                }
+                let parts =
+                    job.parts.iter_mut().zip(ended).map(|(part, ended)| this.conclude(part, ended)).collect();
                 DoneParts { parts, answer: report.encode_to_vec().into(), shared }
             });
             this.step(|cache, now| cache.finish_parts(now, &job, finished));
@@ -163,11 +160,20 @@ impl Runtime {
     }
 
     fn fits_each_command(&self, partition: u32, keys: &[Drafted]) -> bool {
-        self.has_room(partition, keys.iter().map(|key| key.peak_growth).sum())
+        self.has_room(partition, keys.iter().map(|key| key.peak_growth).sum(), self.room_for(keys))
     }
 
-    fn has_room(&self, partition: u32, growth: u64) -> bool {
-        growth == 0 || self.used_bytes(partition) + growth <= self.room_bytes()
+    fn has_room(&self, partition: u32, growth: u64, room_bytes: u64) -> bool {
+        growth == 0 || self.used_bytes(partition) + growth <= room_bytes
+    }
+
+    /// The limit within which none of these keys is refused.
+    fn room_for(&self, keys: &[Drafted]) -> u64 {
+        if keys.iter().any(|key| key.draft.slot.is_pushed) {
+            self.push_room_bytes()
+        } else {
+            self.room_bytes()
+        }
     }
 
     /// Reports whether the keys would fit. It reserves nothing, so transactions that pass together may exceed the room.
@@ -190,7 +196,7 @@ impl Runtime {
         for key in keys.iter_mut().filter(|key| key.place == Place::LogIfRoom) {
             key.place = Place::Log;
         }
-        let stored = self.put_all(job, &keys, Some(self.room_bytes())).await?;
+        let stored = self.put_all(job, &keys, Some(self.room_for(&keys))).await?;
         Ok(conclude(keys, stored))
     }
 
@@ -202,8 +208,9 @@ impl Runtime {
         let optional: Vec<_> = (0..keys.len()).filter(|at| keys[*at].place == Place::LogIfRoom).collect();
         if !optional.is_empty() {
             move_to(&mut keys, &optional, Place::Log);
-            if self.fits(job.partition, &keys, self.room_bytes()) {
-                match self.put_all(job, &keys, Some(self.room_bytes())).await {
+            let room_bytes = self.room_for(&keys);
+            if self.fits(job.partition, &keys, room_bytes) {
+                match self.put_all(job, &keys, Some(room_bytes)).await {
                     Err(Refusal::Full) => self.mark_full(job.partition),
                     stored => return Ok(conclude(keys, stored?)),
                 }
@@ -268,8 +275,7 @@ fn first_state(name: &str, draft: &Draft) -> KeyState {
 
 /// Whether the run may take its time on a thread that serves connections.
 fn is_quick(run: &Run, keys: &[KeyState]) -> bool {
-    // A rename copies a whole collection.
-    let touches_few = || run.actions.iter().all(|action| action.keys.len() == 1 && action.step.touches_few());
+    let touches_few = || run.actions.iter().all(|action| action.step.touches_few());
     let skips_structures = keys.iter().any(|key| key.slot.large.is_some()) && touches_few();
     let touched = keys.iter().filter(|key| key.slot.large.is_none() || !skips_structures);
     let largest = touched.map(|key| key.slot.value_bytes()).max().unwrap_or(0);

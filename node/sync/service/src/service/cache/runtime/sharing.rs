@@ -36,6 +36,12 @@ impl Runtime {
         let mut tasks = job.next_tasks().peekable();
         tasks.peek()?;
 
+        let bytes_max = match draft.revision() {
+            // A follower may be a push.
+            _ if draft.stays_list() => bytes_max.min(self.push_room_bytes()),
+            0 => return None,
+            _ => bytes_max,
+        };
         let free_bytes = bytes_max.saturating_sub(self.used_bytes(job.partition));
         let value_bytes_max = draft.bytes_before.saturating_add(usize::try_from(free_bytes).ok()?);
         if !may_share_entry(draft, value_bytes_max) {
@@ -72,8 +78,13 @@ fn run_followers(
             break;
         }
 
+        // A plain write would learn that the key has existed, and a new value of another type has its own durability.
+        let is_missing = draft.slot.value.is_none();
+        if is_missing && matches!(task, Task::Write { .. }) {
+            break;
+        }
         let next = draft.clone().write(&task).run(&program);
-        if !may_share_entry(&next, value_bytes_max) {
+        if (is_missing && !next.stays_list()) || !may_share_entry(&next, value_bytes_max) {
             break;
         }
 
@@ -91,7 +102,9 @@ fn run_followers(
 fn may_share_entry(draft: &Draft, value_bytes_max: usize) -> bool {
     let slot = &draft.slot;
     let is_small_edit = slot.edit.as_ref().is_some_and(|edit| edit.bytes() <= EDIT_BYTES_MAX);
-    let is_small = is_small_edit || slot.value_bytes() <= LOCK_BYTES_MAX;
+    let whole_bytes_max = if draft.stays_list() { EDIT_BYTES_MAX } else { LOCK_BYTES_MAX };
+    let is_small = is_small_edit || slot.value_bytes() <= whole_bytes_max;
+    let stays_durable = (slot.value.is_some() || draft.stays_list()) && !draft.leaves_log();
 
-    slot.value.is_some() && !draft.leaves_log() && is_small && slot.value_bytes() <= value_bytes_max
+    stays_durable && is_small && slot.value_bytes() <= value_bytes_max
 }

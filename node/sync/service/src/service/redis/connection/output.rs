@@ -22,6 +22,11 @@ const LINGER: Duration = Duration::from_secs(2);
 impl Connection {
     pub(super) fn reply(&mut self, reply: &Reply) {
         self.session.count_reply(reply);
+        self.unanswered.ends_connection |= self.unanswered.replaces(self.session.service(), reply);
+        if self.unanswered.ends_connection {
+            return;
+        }
+
         self.output.reserve(reply.size_bytes());
         reply.write(self.session.is_resp3(), &mut self.output);
     }

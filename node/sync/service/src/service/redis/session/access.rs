@@ -78,7 +78,11 @@ impl Session {
         }
     }
 
-    fn check_state(&self, Command { name, kind, .. }: &Command) -> Result<(), Reply> {
+    fn check_state(&self, Command { name, kind, needs_one_partition, .. }: &Command) -> Result<(), Reply> {
+        if *needs_one_partition && self.service.cache.has_several_partitions() {
+            return Err(Reply::unsupported(format!("'{name}' needs a cluster with partitions: 1")));
+        }
+
         if *kind == Kind::Subscription && self.transaction.is_some() {
             return Err(Reply::error("Command not allowed inside a transaction"));
         }

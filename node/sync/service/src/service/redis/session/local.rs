@@ -7,7 +7,7 @@ use quartet_redis::request::integer;
 use quartet_redis::{Reply, key};
 
 use super::access::{Access, Login, no_auth};
-use super::{Session, unknown_subcommand};
+use super::{Session, Watched, unknown_subcommand};
 
 /// The version whose replies these are. Clients choose their commands by it.
 const REDIS_VERSION: &str = "7.0.0";
@@ -28,6 +28,7 @@ impl Session {
             ("client", [what, rest @ ..]) => return self.client(what, rest),
             ("command", _) => return describe(arguments),
             ("info", _) => return Ok(self.info(arguments)),
+            ("unwatch", []) => self.watched = Watched::default(),
             ("quit", _) => self.has_quit = true,
             ("auth", [token]) => self.log_in(&"default".into(), token)?,
             ("auth", [user, token]) => self.log_in(user, token)?,
@@ -110,6 +111,9 @@ impl Session {
 
     fn info(&self, wanted: &[Bytes]) -> Reply {
         let version = &self.service.replicated.shell.about().version;
+        let cache = &self.service.cache;
+        let clients = self.service.redis.count();
+        let used_bytes = cache.counted().bytes as u64 + self.service.durable_bytes();
         let sections = [
             (
                 "Server",
@@ -117,7 +121,8 @@ impl Session {
                     "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nquartet_version:{version}"
                 ),
             ),
-            ("Clients", format!("connected_clients:{}", self.service.redis.count())),
+            ("Clients", format!("connected_clients:{clients}\r\nblocked_clients:{}", cache.waiter_count())),
+            ("Memory", format!("used_memory:{used_bytes}\r\nmaxmemory_policy:{}", cache.eviction_policy())),
             ("Persistence", "loading:0".to_owned()),
             ("Replication", "role:master".to_owned()),
             ("Cluster", "cluster_enabled:0".to_owned()),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quartet_redis::Reply;
 use quartet_redis::request::REQUEST_BYTES_MAX;
 
-use super::{ARGUMENT_BYTES, Session};
+use super::{ARGUMENT_BYTES, Session, Watched};
 use crate::service::redis::cache::skipped;
 use crate::service::redis::scripts;
 
@@ -53,12 +53,14 @@ impl Session {
         if let Some(queued) = &mut self.transaction {
             queued.has_failed = true;
             queued.is_interrupted |= is_skipped;
+        } else if is_skipped && arguments[0].eq_ignore_ascii_case(b"watch") {
+            self.watched.has_failed = true;
         }
     }
 
     /// The commands that `EXEC` must run, or its error.
     pub(super) fn end_multi(&mut self) -> Result<Vec<Vec<Bytes>>, Reply> {
-        let Some(queued) = self.transaction.take() else { return Err(Reply::error("EXEC without MULTI")) };
+        let queued = self.transaction.take().unwrap_or_default();
         if !queued.has_failed {
             return Ok(queued.commands);
         }
@@ -71,11 +73,24 @@ impl Session {
     }
 
     pub(super) fn discard_multi(&mut self) -> Reply {
-        if self.transaction.take().is_some() { Reply::ok() } else { Reply::error("DISCARD without MULTI") }
+        if self.transaction.take().is_none() {
+            return Reply::error("DISCARD without MULTI");
+        }
+        self.watched = Watched::default();
+        Reply::ok()
     }
 
-    /// None outside of a MULTI.
+    pub(in crate::service::redis) fn is_in_multi(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// What the session keeps for its next `EXEC`. None if it neither watches nor is in a MULTI.
     pub(in crate::service::redis) fn queued_bytes(&self) -> Option<usize> {
-        self.transaction.as_ref().map(|queued| queued.bytes)
+        let queued_bytes = self.transaction.as_ref().map(|queued| queued.bytes);
+        if self.watched.is_empty() {
+            queued_bytes
+        } else {
+            Some(queued_bytes.unwrap_or(0) + self.watched.bytes)
+        }
     }
 }

@@ -45,7 +45,7 @@ impl Transaction<'_> {
         }
         let Some((&partition, _)) = names.first_key_value() else { return Ok(()) };
 
-        if self.keys.len() == 1 && items.iter().all(|item| multi_key::questions(&item.action).is_none()) {
+        if self.keys.len() == 1 && !items.iter().any(|item| item.action.needs_run()) {
             return self.execute_program(&items).await;
         }
         if names.len() == 1 {

@@ -64,7 +64,8 @@ impl Runtime {
             needs.growth_bytes += key.peak_growth.max(key.growth_in_room().try_into().unwrap_or(0));
             needs.entry_bytes += key.entry_bytes;
         }
-        needs.entry_bytes <= ENTRY_BYTES_MAX && self.has_room(job.partition, needs.growth_bytes)
+        needs.entry_bytes <= ENTRY_BYTES_MAX
+            && self.has_room(job.partition, needs.growth_bytes, self.room_for(keys))
     }
 }
 
@@ -75,13 +76,18 @@ fn follow(next: &NextUpdate, keys: &[Drafted]) -> Option<(Vec<Drafted>, Report)>
     let mut states: Vec<_> = before.iter().map(|key| first_state(&key.name, &key.draft)).collect();
 
     let is_ordinary = matches!(run.mode(), Mode::Checked | Mode::Pipeline);
-    if !is_ordinary || !is_quick(&run, &states) || !before.iter().all(|key| keeps_its_place(key)) {
+    if !is_ordinary || !is_quick(&run, &states) {
         return None;
     }
 
     let replies = run.execute(&mut states, Instant::now() + TIMEOUT).ok()?;
-    let after = before.iter().zip(states).map(|(key, state)| Drafted::new(key.draft.clone(), state));
-    Some((after.collect(), Report { replies, ..Report::default() }))
+    let after: Vec<_> =
+        before.iter().zip(states).map(|(key, state)| Drafted::new(key.draft.clone(), state)).collect();
+
+    let is_as_alone = |(before, after): (&&Drafted, &Drafted)| {
+        keeps_its_place(before) || (before.draft.stays_list() && after.draft.stays_list())
+    };
+    before.iter().zip(&after).all(is_as_alone).then(|| (after, Report { replies, ..Report::default() }))
 }
 
 /// Whether the runs so far have left the key as durable or evictable as it was. A further change is then judged together with
