@@ -21,6 +21,7 @@ mod faults;
 mod forward;
 mod galera_cluster;
 mod inventory;
+mod jobs;
 mod kubectl;
 mod load;
 mod manual;

@@ -48,6 +48,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "server-tests/redis-transactions": "servers::redis::transactions::";
     "server-tests/redis-limits": "servers::redis::limits::";
     "server-tests/redis-libraries": "servers::redis::libraries::";
+    "server-tests/redis-jobs": "servers::redis::lists::", "servers::redis::jobs::";
     "server-tests/sqs": "servers::sqs::";
     "server-tests/sync-backups": "servers::raft_backups::sync::";
     "server-tests/s3": "servers::s3::";

@@ -71,8 +71,9 @@ const APPLICATIONS: &[Program] = &[
 /// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
 pub const STORAGE_TOOLS: &[Program] =
     &[("rclone", "rclone"), ("restic", "restic"), ("mariadbd", "mariadb-server-core")];
-/// `redis-cli`, and the server without its service.
-pub const REDIS_TOOLS: &[Program] = &[("redis-check-rdb", "redis-tools")];
+/// `redis-cli`, the server without its service, and what runs job queues.
+pub const REDIS_TOOLS: &[Program] =
+    &[("redis-check-rdb", "redis-tools"), ("sidekiq", "ruby-sidekiq"), ("python3", "python3-venv")];
 /// Clients with TLS, and a capture of what they and the members send.
 pub const TLS_TOOLS: &[Program] =
     &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];

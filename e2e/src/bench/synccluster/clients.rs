@@ -35,6 +35,8 @@ pub(super) enum Work {
     Script(super::script::Keys),
     /// Increments a durable counter that all clients share. `redis-benchmark` cannot send a MULTI.
     Count(Counting),
+    /// A worker of this library runs a backlog of empty jobs.
+    Jobs(&'static str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

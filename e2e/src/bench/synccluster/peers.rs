@@ -48,7 +48,7 @@ const fn table(
 }
 
 /// etcd and JetStream run without logins and TLS, so they are compared with `QuartetOpen`.
-const TABLES: [Table; 15] = [
+const TABLES: [Table; 19] = [
     table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetOpen, QuartetTls, Etcd]),
     table("handover", "handover", Work::HandOver, TIMED, &[QuartetOpen, Etcd]),
     table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetOpen, QuartetTls, JetStream]),
@@ -64,6 +64,16 @@ const TABLES: [Table; 15] = [
     table("incr-multi", "increment", Work::Count(Counting::Plain), TIMED, &[Quartet]),
     table("script", "call", Work::Script(Keys::ManyEvictable), TIMED, &[Quartet, Redis]),
     table("script-durable", "call", Work::Script(Keys::OneDurable), TIMED, &[Quartet, SyncingRedis]),
+    table("list", "command", Work::Redis(Test::PushAndPop(0), 1), TIMED, &[Quartet, SyncingRedis]),
+    table(
+        "long-list",
+        "command",
+        Work::Redis(Test::PushAndPop(1_000_000), 1),
+        TIMED,
+        &[Quartet, SyncingRedis],
+    ),
+    table("celery", "job", Work::Jobs("celery"), Length::Operations(1000), &[Quartet, SyncingRedis]),
+    table("sidekiq", "job", Work::Jobs("sidekiq"), Length::Operations(4000), &[Quartet, SyncingRedis]),
 ];
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
@@ -137,6 +147,7 @@ impl Table {
             Work::HandOver => &[2, 64],
             Work::Redis(..) | Work::Script(_) => &[1, 50],
             Work::Count(_) => &[50],
+            Work::Jobs(_) => &[8],
             _ => &[1, 64],
         };
         let plan = Plan { operation: self.unit, clients, rounds: ROUNDS, length: self.length };

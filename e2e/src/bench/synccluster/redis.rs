@@ -16,6 +16,8 @@ const KEYS: u32 = 100_000;
 pub(super) const KEYS_PER_COMMAND: usize = 2000;
 /// They fit the default room for durable keys.
 const DURABLE_KEYS: u32 = 10_000;
+/// The pushes of a round fit that room, also beside a million elements of one byte.
+const ELEMENT_BYTES: usize = 32;
 /// The keys that are read are loaded with MSET, which sets no TTL.
 pub(super) const CACHE: &[&str] = &["--evictable-keys key:*"];
 
@@ -29,6 +31,8 @@ pub(super) enum Test {
     SetDurable,
     /// Increments one durable key.
     Incr,
+    /// Pushes to a list that already has so many elements, and then pops as many from its other end.
+    PushAndPop(u32),
 }
 
 /// All clients connect to one member. `tools` is the folder with the programs of Redis.
@@ -58,19 +62,59 @@ pub(super) async fn measure(
         benchmark(tools, members, 10, f64::from(5 * KEYS), &format!("-P 100 -t get -r {KEYS}")).await?;
     }
 
+    if let Test::PushAndPop(length) = test {
+        let missing = length.saturating_sub(cli().args(["LLEN", "jobs"]).text().await?.trim().parse()?);
+        if missing > 0 {
+            let push = format!("LPUSH jobs{}", " x".repeat(1000));
+            benchmark(tools, members, 1, f64::from(missing / 1000), &push).await?;
+        }
+    }
+
     let chosen = match test {
         Test::Get | Test::GetNew => format!("-t get -r {KEYS}"),
         Test::SetWithTtl => format!("-r {KEYS} SET page:__rand_int__ {value} EX 3600"),
         Test::SetDurable => format!("-r {DURABLE_KEYS} SET user:__rand_int__ {value}"),
         Test::Incr => "-t incr".into(),
+        Test::PushAndPop(_) => format!("LPUSH jobs {}", &value[..ELEMENT_BYTES]),
     };
     let (work, batch) = (format!("-P {pipeline} {chosen}"), f64::from(u32::try_from(clients * pipeline)?));
-    let first = benchmark(tools, members, clients, batch * 30.0 + 1000.0, &work).await?;
-    let requests = batches_in(duration, &first) * batch;
-    let run = benchmark(tools, members, clients, requests, &work).await?;
+    let measure = async |requests: f64| {
+        let run = benchmark(tools, members, clients, requests, &work).await?;
+        if !matches!(test, Test::PushAndPop(_)) {
+            return anyhow::Ok(run);
+        }
+        let pops = benchmark(tools, members, clients, requests, "RPOP jobs").await?;
+        let per_second = 2.0 / (1.0 / run.per_second + 1.0 / pops.per_second);
+        Ok(Run {
+            per_second,
+            cpu_us: run.cpu_us.midpoint(pops.cpu_us),
+            p99_ms: run.p99_ms.max(pops.p99_ms),
+            ..run
+        })
+    };
+    let first = measure(batch * 30.0 + 1000.0).await?;
+    let run = measure(batches_in(duration, &first) * batch).await?;
     // The tool does not tell hits from misses.
     ensure!(!reads || has_all_keys().await?, "not all of the {KEYS} keys exist");
     Ok(run)
+}
+
+/// The rate is that of one worker with so many processes or threads. The CPU time includes adding the jobs.
+pub(super) async fn run_jobs(
+    members: &Members,
+    library: &str,
+    concurrency: usize,
+    jobs: usize,
+) -> Result<Run> {
+    let folder = tempfile::tempdir()?;
+    let url = format!("redis://:{}@{}", super::super::tls::TOKEN, members.redis_address().await?);
+    let program = crate::jobs::program(library, &url, folder.path()).await?;
+
+    let cpu = members.cpu_seconds()?;
+    let program = program.arg(jobs.to_string()).env("CONCURRENCY", concurrency.to_string());
+    let per_second = program.deadline(DEADLINE).text().await?.trim().parse()?;
+    let cpu_us = (members.cpu_seconds()? - cpu) * 1e6 / f64::from(u32::try_from(jobs)?);
+    Ok(Run { per_second, cpu_us, client_cpu_us: f64::NAN, median_ms: f64::NAN, p99_ms: f64::NAN })
 }
 
 /// Runs `redis-benchmark`, which fails at the first reply that is an error. `work`: its last arguments.

@@ -93,6 +93,9 @@ impl rates::Peer for Side<'_> {
             (Work::Script(keys), Length::Time(duration)) => {
                 script::measure(self.tool, self.members, keys, clients, duration).await
             }
+            (Work::Jobs(library), Length::Operations(jobs)) => {
+                redis::run_jobs(self.members, library, clients, jobs).await
+            }
             (Work::Publish(batch), _) => {
                 let run = rates::run(self, clients, length).await?;
                 self.members.client(0, self.work, 0).await?.purge().await?;
@@ -104,7 +107,7 @@ impl rates::Peer for Side<'_> {
                 self.wait_empty().await?;
                 run.of_items(batch)
             }
-            (Work::Redis(..) | Work::Script(_) | Work::Consume(_), _) => {
+            (Work::Redis(..) | Work::Script(_) | Work::Consume(_) | Work::Jobs(_), _) => {
                 bail!("{:?} cannot run for {length:?}", self.work)
             }
             _ => rates::run(self, clients, length).await,

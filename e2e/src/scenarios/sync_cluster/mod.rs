@@ -6,6 +6,7 @@ mod failover;
 mod full_disk;
 pub(super) mod held_locks;
 mod image_change;
+mod job_queues;
 mod loaded;
 mod recovery;
 mod scaling;
@@ -31,6 +32,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "3→5→3→1→3 members under load: only retryable 503s, no data is lost, removed volumes are deleted";
     "image-change" = image_change::rolled, on_kind, exclusive:
         "a rolling image change under load: one member at a time, the main leaders last, only retryable 503s";
+    "job-queues" = job_queues::rolled, on_kind, exclusive:
+        "a rolling update while Celery and Sidekiq run jobs through the Service: the workers go on, and no job is lost";
     "killed-and-wiped" = recovery::killed_and_wiped, on_kind, core:
         "all killed: no data is lost; one volume wiped: repaired; two of three: no member serves, the status says why";
     "damaged-log" = damaged_log::one_of_three, on_kind:

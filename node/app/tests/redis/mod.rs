@@ -2,9 +2,11 @@
 
 mod client;
 mod costs;
+mod jobs;
 mod large;
 mod libraries;
 mod limits;
+mod lists;
 mod order;
 mod restarts;
 mod several_keys;
@@ -114,12 +116,13 @@ async fn generated_transactions_get_the_replies_of_redis() {
     }
 }
 
-/// `transactions`: the share of the pipelines that are one transaction.
+/// `role` begins with the number of partitions. `transactions`: the share of the pipelines that are one transaction.
 async fn compare_with_redis(role: &[&str], transactions: &str) {
     let cluster = Cluster::start(role).await;
     let size = [("SEED", sized(1, fastrand::u32(..))), ("ROUNDS", sized(800, 5000))]
         .map(|(name, it)| (name, it.to_string()));
-    beside_redis(script("generated.py", &cluster).envs(size).env("TRANSACTIONS", transactions)).await;
+    let mut generated = script("generated.py", &cluster);
+    beside_redis(generated.envs(size).env("TRANSACTIONS", transactions).env("PARTITIONS", role[2])).await;
 }
 
 #[tokio::test]
