@@ -60,7 +60,7 @@ async fn each_element_wakes_one_waiting_client_on_any_member() {
     let mut got: Vec<usize> =
         waiters.iter_mut().map(|waiter| waiter.read().unwrap()[1].parse().unwrap()).collect();
     got.sort_unstable();
-    assert_eq!(got, Vec::from_iter(0..WAITERS));
+    assert_eq!(got, (0..WAITERS).collect::<Vec<_>>());
     assert_eq!(producer.ask("EXISTS urgent jobs other"), ":0");
 }
 

@@ -54,12 +54,13 @@ impl Fault {
 impl History {
     /// Repeats the step until the test is over, with a new connection after each error.
     fn repeat(&self, port: u16, mut step: impl FnMut(&mut Client) -> io::Result<()>) {
+        let mut connection = Client::connect(port);
         while !self.is_over.load(Relaxed) {
-            if let Ok(mut client) = Client::connect(port) {
-                while !self.is_over.load(Relaxed) && step(&mut client).is_ok() {}
+            if !connection.as_mut().is_ok_and(|client| step(client).is_ok()) {
+                // Paces the attempts while the member is down.
+                thread::sleep(Duration::from_millis(5));
+                connection = Client::connect(port);
             }
-            // Paces the attempts while the member is down.
-            thread::sleep(Duration::from_millis(5));
         }
     }
 
@@ -122,7 +123,7 @@ async fn run(faults: impl Iterator<Item = Fault>) -> (usize, usize) {
         for step in [History::push, History::pop, History::pop, History::pop] {
             let mut random = random.fork();
             clients.push(thread::spawn(move || {
-                history.repeat(port, |client| step(history, client, &mut random))
+                history.repeat(port, |client| step(history, client, &mut random));
             }));
         }
     }
@@ -134,7 +135,9 @@ async fn run(faults: impl Iterator<Item = Fault>) -> (usize, usize) {
     }
     history.advances().await;
     history.is_over.store(true, Relaxed);
-    clients.into_iter().for_each(|client| client.join().unwrap());
+    for client in clients {
+        client.join().unwrap();
+    }
 
     let left = Client::new(&cluster, 0).send(&["LRANGE a 0 -1".into(), "LRANGE b 0 -1".into()]);
     let mut seen = BTreeSet::new();

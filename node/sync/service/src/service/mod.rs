@@ -6,6 +6,7 @@
 mod cache;
 mod channels;
 mod deadlocks;
+mod findings;
 mod level;
 mod locks;
 mod metrics;

@@ -160,7 +160,7 @@ proptest! {
 #[test]
 fn the_steps_of_a_call_do_not_depend_on_earlier_calls() {
     let steps = |rounds: usize| {
-        let run = Rc::new(Run::new(None, Slot::default(), Instant::now() + 100 * TIME_MAX));
+        let run = Rc::new(Run::new(&[], &[], Instant::now() + 100 * TIME_MAX));
         let source = format!("for i = 1, {rounds} do end return math.pi, ('').len, table.sort");
         kept::execute(&run, source.as_bytes(), &[]).unwrap().unwrap();
         run.steps.get()

@@ -2,7 +2,6 @@
 
 mod answer;
 pub(super) mod delivery;
-mod full;
 pub(super) mod metrics;
 mod request;
 #[cfg(test)]

@@ -18,11 +18,7 @@ use crate::service::replicated::NotExecuted;
 const LASTING: Duration = Duration::from_mins(1);
 
 impl Service {
-    pub(in crate::service) fn record_publish(
-        &self,
-        group: GroupId,
-        answer: &Result<reply::Kind, NotExecuted>,
-    ) {
+    pub(super) fn record_publish(&self, group: GroupId, answer: &Result<reply::Kind, NotExecuted>) {
         let Some(gauges) = self.gauges.get(usize::from(group.0)) else { return };
         // Queues with more room refuse only a batch that is too large, which is its client's mistake.
         let is_half_full = || gauges.queues_bytes.load(Ordering::Relaxed) > self.settings.queue.bytes_max / 2;
