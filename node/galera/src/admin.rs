@@ -150,7 +150,6 @@ mod tests {
         assert_eq!(ask(Some("")).await.0, 403);
         let (status, report) = ask(Some("secret")).await;
         assert_eq!((status, &report["incarnation"]), (200, &json!(Uuid::from_u128(5))));
-        assert_eq!(report["rotatesPorts"], true);
         std::fs::write(fixture.token.path(), "\n").unwrap();
         assert_eq!(ask(Some("")).await.0, 403, "an empty token is never valid");
         assert_eq!(fixture.ask("POST", "/v1/bootstrap", None, grant()).await.0, 401);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quartet_queue::{Ack, Consume, Delivery, NewMessage, Publish, answer, command};
+use quartet_queue::{Ack, Consume, Delivery, NewMessage, Publish, Query, answer, command, query};
 use quartet_replica::GroupId;
 use quartet_replica::engine::EngineSettings;
 use quartet_replica::runtime::{self, Handle, RuntimeSettings};
@@ -19,12 +19,22 @@ const PIECES: usize = 50;
 const PIECE_BYTES: usize = 4 * MIB;
 /// The kept log segments, the next one, and the previous snapshot.
 const DISK_MAX: u64 = 64 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Also reads the messages of a withheld delivery, as a consumer's member does.
 async fn ask(handle: &Handle, command: command::Kind) -> answer::Kind {
     let kind = Some(partition::command::Kind::Queue(command.into()));
     let command = partition::Command { kind }.encode_to_vec().into();
-    let answer = handle.execute(GroupId(0), command, None, Duration::from_secs(30)).await.unwrap();
-    match partition::Answer::decode(&*answer).unwrap().kind {
+    let answer = queue_answer(&handle.execute(GroupId(0), command, None, TIMEOUT).await.unwrap());
+    let answer::Kind::Withheld(withheld) = answer else { return answer };
+
+    let deliver = Query { kind: Some(query::Kind::Deliver(withheld.leased)) };
+    let query = partition::Query { kind: Some(partition::query::Kind::Queue(deliver)) };
+    queue_answer(&handle.query(GroupId(0), query.encode_to_vec().into(), TIMEOUT).await.unwrap())
+}
+
+fn queue_answer(encoded: &[u8]) -> answer::Kind {
+    match partition::Answer::decode(encoded).unwrap().kind {
         Some(partition::answer::Kind::Queue(answer)) => answer.kind.unwrap(),
         other => panic!("not an answer about queues: {other:?}"),
     }
@@ -89,8 +99,8 @@ async fn an_old_message_does_not_keep_later_settled_messages_on_disk() {
 
     // The old message still exists and is in flight.
     let (handle, running) = runtime::start(settings, at_level).await.unwrap();
-    let peek = quartet_queue::query::Kind::Peek(quartet_queue::Peek { queue: "q".into(), max: 9 });
-    let kind = Some(partition::query::Kind::Queue(quartet_queue::Query { kind: Some(peek) }));
+    let peek = query::Kind::Peek(quartet_queue::Peek { queue: "q".into(), max: 9 });
+    let kind = Some(partition::query::Kind::Queue(Query { kind: Some(peek) }));
     let query = partition::Query { kind }.encode_to_vec().into();
     let answer = handle.query(GroupId(0), query, Duration::from_secs(30)).await.unwrap();
     let Some(partition::answer::Kind::Queue(answer)) = partition::Answer::decode(&*answer).unwrap().kind

@@ -172,9 +172,11 @@ fn a_snapshot_of_version_1_can_be_restored() {
     let mut partition = Partition::default();
     partition.restore(version_1.clone().into()).unwrap();
     assert_eq!(partition.snapshot().joined(), version_1);
-    assert!(
-        partition.restore(vec![8, 7].into()).unwrap_err().to_string().contains("version 7 is not supported")
-    );
+
+    let version = Snapshot::VERSION_MAX + 1;
+    let newer = Snapshot { version, ..Snapshot::default() }.encode_to_vec();
+    let error = partition.restore(newer.into()).unwrap_err().to_string();
+    assert!(error.contains(&format!("version {version} is not supported")), "{error}");
 }
 
 /// The whole state as one message, encoded by prost.

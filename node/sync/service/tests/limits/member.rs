@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quartet_queue::{Ack, Consume, Delivery, Message, NewMessage, Publish, answer, command};
+use quartet_queue::{Ack, Consume, Delivery, Message, NewMessage, Publish, Query, answer, command, query};
 use quartet_raft::MemberId;
 use quartet_replica::GroupId;
 use quartet_replica::disk::{Disk, MemoryDisk};
@@ -123,11 +123,16 @@ impl Member {
         )
     }
 
+    /// Also reads the messages of a withheld delivery, as a consumer's member does.
     pub(crate) fn queue(&mut self, partition: u16, command: command::Kind) -> Result<answer::Kind, Failure> {
-        match self.execute(partition, partition::command::Kind::Queue(command.into()))? {
-            partition::answer::Kind::Queue(answer) => Ok(answer.kind.unwrap()),
-            other => panic!("not an answer about queues: {other:?}"),
-        }
+        let answer = queue_answer(self.execute(partition, partition::command::Kind::Queue(command.into()))?);
+        let answer::Kind::Withheld(withheld) = answer else { return Ok(answer) };
+
+        let deliver = Query { kind: Some(query::Kind::Deliver(withheld.leased)) };
+        let query = partition::Query { kind: Some(partition::query::Kind::Queue(deliver)) };
+        let query = query.encode_to_vec().into();
+        let answer = self.request(Request::Query { group: GroupId(partition), query })?;
+        Ok(queue_answer(partition::Answer::decode(answer).unwrap().kind.unwrap()))
     }
 
     fn execute(
@@ -199,5 +204,12 @@ impl Member {
         self.now += TICK;
         self.engine.handle(self.now, Event::Tick);
         Ok(output.answers)
+    }
+}
+
+fn queue_answer(answer: partition::answer::Kind) -> answer::Kind {
+    match answer {
+        partition::answer::Kind::Queue(answer) => answer.kind.unwrap(),
+        other => panic!("not an answer about queues: {other:?}"),
     }
 }
