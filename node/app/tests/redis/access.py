@@ -28,7 +28,7 @@ def client(login):
 full = client(":full")
 assert full.set("k", "1") and client("b:reads").get("k") == b"1"
 commands = [name.decode() for name in full.command_list()]
-assert len(commands) == 112
+assert len(commands) == 137
 for name in set(commands) - {"quit"}:
     plain, nobody = Raw(tls=False), Raw()
     for arguments in ["", " k", " k 1", " k 1 2"]:
@@ -46,8 +46,9 @@ writes = "set mset setex setnx getdel getex del unlink expire pexpire persist in
 writes += " psetex getset setrange incrbyfloat expireat pexpireat rename renamenx msetnx flushall publish"
 writes += " hset hmset hsetnx hdel hincrby hincrbyfloat"
 writes += " sadd srem spop zadd zincrby zrem zpopmin zpopmax zremrangebyrank zremrangebyscore zremrangebylex"
+writes += " lpush rpush lpushx rpushx lpop rpop lset ltrim lrem blpop brpop lmove blmove rpoplpush brpoplpush lmpop blmpop bitfield"
 for name in writes.split() + ["flushdb", "eval", "evalsha", "script"]:
-    replies = {reader(name + arguments).split()[0] for arguments in ["", " k", " k 1", " k 1 2"]}
+    replies = {reader(name + arguments).split()[0] for arguments in ["", " k", " k 1", " k 1 2", " k 1 2 3", " k 1 2 3 4"]}
     assert replies - {"-ERR"} == {"-NOPERM"}, name
 assert [reader(line).split()[0] for line in ["multi", "del k", "exec"]] == ["+OK", "-NOPERM", "-EXECABORT"]
 assert (reader("get k"), reader("ttl k")) == ("1", ":-1")

@@ -2,6 +2,7 @@
 
 pub(super) mod faults;
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use quartet_test_support::{Cluster, MEMBERS, sized, until, until_true};
@@ -67,8 +68,9 @@ async fn each_element_wakes_one_waiting_client_on_any_member() {
 #[tokio::test]
 async fn a_client_that_has_left_takes_no_element_and_a_waiting_one_keeps_its_order() {
     let cluster = Cluster::start(&["sync"]).await;
-    let gone: Vec<_> = (0..MEMBERS).map(|member| sent(&cluster, member, "BLPOP jobs 0")).collect();
+    let mut gone: Vec<_> = (0..MEMBERS).map(|member| sent(&cluster, member, "BLPOP jobs 0")).collect();
     until_blocked(&cluster, MEMBERS).await;
+    gone[0].write(&vec!["PING".to_owned(); 5000]).unwrap();
     drop(gone);
     until_blocked(&cluster, 0).await;
 
@@ -134,6 +136,55 @@ async fn a_full_room_refuses_pushes_and_workers_still_empty_their_lists() {
         assert_eq!(client.ask("LPOP working").len(), 1000);
     }
     assert_eq!(client.ask(&push), ":1");
+}
+
+#[tokio::test]
+async fn refused_pushes_do_not_keep_a_worker_from_its_pops() {
+    const POPS: usize = 20;
+    let cluster = Cluster::start(&["sync", "--cache-max-bytes", "1Mi"]).await;
+    let mut worker = Client::new(&cluster, 0);
+    worker.send(&vec![format!("LPUSH jobs {}", "x".repeat(1000)); 700]);
+
+    // The pops free too little room for it.
+    let push = format!("LPUSH jobs {}", "x".repeat(50_000));
+    let (refusals, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let produce = |member: usize| {
+        let mut producer = Client::new(&cluster, member);
+        while !is_over.load(Ordering::SeqCst) {
+            refusals.fetch_add(usize::from(producer.ask(&push).starts_with("-OOM")), Ordering::SeqCst);
+        }
+    };
+    let popped = thread::scope(|scope| {
+        (0..6).for_each(|member| drop(scope.spawn(move || produce(member))));
+        let popped = (0..POPS).map_while(|_| worker.try_ask("BRPOP jobs 2").ok());
+        let popped = popped.filter(|reply| reply[0] == "jobs").count();
+        is_over.store(true, Ordering::SeqCst);
+        popped
+    });
+    assert_eq!(popped, POPS);
+    assert!(refusals.into_inner() > 0);
+}
+
+#[tokio::test]
+async fn large_elements_neither_fill_the_memory_nor_vanish_in_a_reply_that_is_too_large() {
+    let cluster = Cluster::start(&["sync"]).await;
+    let mut client = Client::new(&cluster, 0);
+    let element = "x".repeat(900_000);
+    for key in ["a", "b"] {
+        assert_eq!(client.send(&vec![format!("RPUSH {key} {element}"); 5]).last().unwrap(), ":5");
+    }
+
+    let pop_all = |key| format!("EVAL return(redis.call('lpop',KEYS[1],5)) 1 {key}");
+    assert!(client.multi(&["a", "b"].map(pop_all))[0].contains("had no effect"));
+    assert_eq!(client.send(&lines(&["LLEN a", "LLEN b"])), [":5", ":5"]);
+
+    let in_loop = "for i = 1, 1e4 do redis.call('rpush', KEYS[1], ARGV[1]) end";
+    assert!(client.try_command(&["EVAL", in_loop, "1", "a", &element]).unwrap()[0].starts_with('-'));
+    assert_eq!(client.try_ask(&format!("BLPOP {}1", "a ".repeat(2000))).unwrap(), ["a", &element]);
+    assert_eq!(client.ask("LLEN a"), ":4");
+    for member in &cluster.members {
+        assert!(member.memory_bytes("VmHWM") < 600 << 20);
+    }
 }
 
 #[tokio::test]

@@ -14,7 +14,9 @@ async function main() {
   await input.next();
   const lock = await redlock.acquire(['orders'], HOUR);
   await mutex.acquire();
-  await assert.rejects(redlock.acquire(['a', 'b'], HOUR));
+  // A lock on several resources needs one partition, as lists do.
+  const hasLists = await redis.llen('none').then(() => true, () => false);
+  await (hasLists ? redlock.acquire(['a', 'b'], HOUR) : assert.rejects(redlock.acquire(['a', 'b'], HOUR)));
   const enter = () => new Semaphore(redis, 'pool', 2, options).tryAcquire();
   assert.deepEqual([await enter(), await enter(), await enter()], [true, true, false]);
   assert.equal(await redis.hsetnx('owners', 'import', 'me'), 1);
@@ -27,6 +29,7 @@ async function main() {
   assert.deepEqual(await redis.mget('left', 'old', 'right', 'sum'), ['me', null, 'me', '100']);
   assert.equal(await redis.hsetnx('owners', 'import', 'you'), 0);
   await assert.rejects(redlock.acquire(['orders'], HOUR));
+  assert.equal(await redis.exists('a', 'b'), hasLists ? 2 : 0);
   assert.equal(await new Mutex(redis, 'report', options).tryAcquire(), false);
   assert.equal(await enter(), false);
   await (await lock.extend(HOUR)).release();

@@ -61,6 +61,8 @@ pub struct Job {
     pub(crate) version: u64,
     /// The requests of the [next tasks](Job::next_tasks), or of the next updates.
     pub(crate) followers: Vec<Request>,
+    /// For the request of each next task, how many other requests for the key have waited longer.
+    pub(crate) passed_counts: Vec<usize>,
 }
 
 /// See [`Job::next_updates`].

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use crate::Reply;
 use crate::operation::{Slot, check_length};
 use crate::purpose::LARGE_VALUE;
+use crate::run::GROWTH_BYTES_MAX;
 pub(crate) use commands::{bulk, limited, pick, pop_count};
 pub use edit::Edit;
 pub use elements::Elements;
@@ -146,6 +147,8 @@ impl Slot {
         if let Some(earlier) = &mut self.edit {
             earlier.append(edit);
         }
+        // No entry of the log could take it, and a script that replaces an element in a loop would fill the memory.
+        self.edit.take_if(|edit| edit.bytes() > GROWTH_BYTES_MAX);
         Ok(())
     }
 

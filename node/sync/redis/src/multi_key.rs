@@ -58,7 +58,15 @@ pub(crate) fn execute<E>(
     mut execute_step: impl FnMut(&Action) -> Result<Reply, E>,
 ) -> Result<Reply, E> {
     let Some(questions) = questions(action) else { return execute_step(action) };
-    let answers: Vec<_> = questions.iter().map(&mut execute_step).collect::<Result<_, _>>()?;
+    let is_choice = matches!(Pop::parse(&action.step.arguments), Some(Ok(pop)) if pop.sources.len() > 1);
+    let mut answers = Vec::new();
+    for question in &questions {
+        answers.push(execute_step(question)?);
+        // A pop takes from the first list that has elements, and each further answer could have 8 MiB.
+        if is_choice && answers.last() != Some(&Reply::array([])) {
+            break;
+        }
+    }
 
     let (writes, reply) = decide(action, &answers);
     for write in &writes {

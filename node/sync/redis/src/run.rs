@@ -138,6 +138,11 @@ impl Run {
             return self.execute_pipeline(keys, deadline);
         }
 
+        let has_lists = keys.iter().all(|key| !key.slot.refuses_lists);
+        let may_pop = |step: &Step| {
+            step.command().is_some_and(Command::is_for_lists) || (has_lists && step.is_script())
+        };
+
         let mut execution = Execution { keys, grown_bytes: 0 };
         let mut replies = Vec::with_capacity(self.actions.len());
         let mut bytes = 0;
@@ -148,7 +153,7 @@ impl Run {
 
             let reply = execution.action(action)?;
             let is_too_large = bytes + reply.size_bytes() > REPLY_BYTES_MAX;
-            if is_too_large && action.step.command().is_some_and(Command::is_for_lists) {
+            if is_too_large && may_pop(&action.step) {
                 // Its elements would be removed, and reach nobody.
                 return Err(Stop::Invalid(
                     "ERR a reply may have at most 8 MiB; the transaction had no effect".into(),

@@ -147,7 +147,7 @@ impl Run {
             )));
         }
         if self.keys.borrow().have_grown_too_much() {
-            return Err(mlua::Error::runtime("a script with several keys may add at most 16 MiB"));
+            return Err(mlua::Error::runtime("a script may add at most 16 MiB to its keys"));
         }
         Ok(())
     }

@@ -32,9 +32,8 @@ impl Keys {
         }
     }
 
-    /// The size of a value limits a script with one key.
     pub(super) fn have_grown_too_much(&self) -> bool {
-        self.used.len() > 1 && self.grown_bytes > GROWTH_BYTES_MAX.cast_signed()
+        self.grown_bytes > GROWTH_BYTES_MAX.cast_signed()
     }
 
     pub(super) fn execute(&mut self, arguments: Vec<Bytes>) -> Result<Reply, Reply> {

@@ -42,6 +42,7 @@ impl Leadership {
             entry.holders.clear();
         }
         let mut followers = Vec::new();
+        let mut passed_counts = Vec::new();
         // A queue is a durable key that is missing whenever it is empty.
         let may_use_log = is_in_log || (!is_stored && request.is_update);
         if may_use_log && !entry.is_locked {
@@ -51,13 +52,20 @@ impl Leadership {
                     && next.transaction.is_none()
                     && next.times_out_at >= step.now + FOLLOWER_TIME_MIN
             };
-            let others: Vec<_>;
-            (followers, others) =
-                entry.queue.drain(..entry.queue.len().min(FOLLOWERS_MAX)).partition(may_follow);
+            let mut others = Vec::new();
+            for next in entry.queue.drain(..entry.queue.len().min(FOLLOWERS_MAX)) {
+                if may_follow(&next) {
+                    followers.push(next);
+                    passed_counts.push(others.len());
+                } else {
+                    others.push(next);
+                }
+            }
             others.into_iter().rev().for_each(|other| entry.queue.push_front(other));
             times_out_at = followers.iter().map(|it| it.times_out_at).fold(times_out_at, Duration::min);
         }
-        let job = Job { times_out_at, once, followers, ..self.new_job(step, &request, key, task) };
+        let job =
+            Job { times_out_at, once, followers, passed_counts, ..self.new_job(step, &request, key, task) };
         self.writes += job.followers.len() as u64;
         step.out.push(Effect::Run(Box::new(job)));
         None
@@ -99,6 +107,7 @@ impl Leadership {
             bytes_max: request.get.bytes_max,
             version: self.version(),
             followers: Vec::new(),
+            passed_counts: Vec::new(),
         }
     }
 
@@ -126,7 +135,10 @@ impl Leadership {
         answer(job.from, job.id, result, step.out);
 
         if let Some(entry) = self.directory.get_mut(&job.key) {
-            left.iter().rev().for_each(|request| entry.queue.push_front(request.clone()));
+            // Each returns to its place. Otherwise pushes that lack room would pass a waiting pop again and again.
+            for (request, passed) in left.iter().rev().zip(job.passed_counts.iter().rev()) {
+                entry.queue.insert(entry.queue.len().min(*passed), request.clone());
+            }
         }
         self.resume(step, &job.key);
     }

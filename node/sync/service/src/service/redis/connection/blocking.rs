@@ -11,7 +11,8 @@ use quartet_redis::list::pops::Pop;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Connection, OWN_BYTES, leaving, slow};
+use super::output::UNREAD_BYTES_MAX;
+use super::{BUFFER_BYTES, Connection, leaving, slow};
 use crate::service::Service;
 use crate::service::redis::transaction::names;
 
@@ -25,7 +26,7 @@ enum Waited {
     /// By the list with this position.
     Woken(usize),
     TimedOut,
-    /// The client has gone, or the member stops.
+    /// The client has gone or has sent too much, or the member stops.
     Ended,
 }
 
@@ -60,7 +61,7 @@ impl Connection {
             }
             waiter.woken_by = None;
 
-            self.share.shrink_to(request_bytes);
+            self.share.shrink_to(request_bytes.max(self.input.capacity()));
             if !self.output.is_empty() {
                 self.flush().await?;
             }
@@ -92,15 +93,14 @@ impl Connection {
     ) -> io::Result<Waited> {
         let mut woken = pin!(woken);
         loop {
-            if self.input.len() == self.input.capacity() && self.input.len() < 2 * OWN_BYTES {
-                self.input.reserve_exact(2 * OWN_BYTES - self.input.len());
+            if self.input.len() == self.input.capacity() && !self.grow_input() {
+                return Ok(Waited::Ended);
             }
-            let has_space = self.input.len() < self.input.capacity();
             let busy_end = self.busy_end().map(sleep_until);
 
             tokio::select! {
                 biased;
-                count = self.share.with_client(self.reader.read_buf(&mut self.input)), if has_space => {
+                count = self.share.with_client(self.reader.read_buf(&mut self.input)) => {
                     if count.ok_or_else(slow)?? == 0 {
                         return Ok(Waited::Ended);
                     }
@@ -111,5 +111,15 @@ impl Connection {
                 Some(()) = OptionFuture::from(busy_end) => return Ok(Waited::Ended),
             }
         }
+    }
+
+    /// Makes room for the requests that the client sends behind the pop. False if they are too many.
+    fn grow_input(&mut self) -> bool {
+        let bytes = (2 * self.input.len()).clamp(BUFFER_BYTES, UNREAD_BYTES_MAX);
+        if bytes <= self.input.len() || !self.share.try_hold(self.bytes_with(bytes, 0)) {
+            return false;
+        }
+        self.input.reserve_exact(bytes - self.input.len());
+        true
     }
 }

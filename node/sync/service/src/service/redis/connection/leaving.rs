@@ -25,6 +25,7 @@ pub(super) struct Unanswered {
     has_list_command: bool,
     /// See [`quartet_redis::command::Command::may_count`].
     may_count: bool,
+    reply_count: usize,
     /// One of them gets no reply, and neither do those behind it.
     pub(super) ends_connection: bool,
 }
@@ -37,22 +38,26 @@ impl Unanswered {
         }
     }
 
-    /// Whether the connection must end in place of this reply.
+    /// Decides whether the connection must end in place of this reply.
     ///
     /// Job queues expect a failed Redis to close their connections, and then reconnect. An error stops their workers, or is taken
-    /// for success, whichever of their commands gets it. But clients repeat a command after a closed connection, so one that may
-    /// already have counted something gets its error.
-    pub(super) fn replaces(&self, service: &Service, reply: &Reply) -> bool {
+    /// for success, whichever of their commands gets it. But clients repeat a whole pipeline after a closed connection, so one
+    /// that may already have counted something gets its error.
+    pub(super) fn answer(&mut self, reply: &Reply, has_job_queues: impl FnOnce() -> bool) {
+        self.reply_count += 1;
         let Some(error) =
             reply.errors().find(|error| is(error, &unavailable()) || is(error, &Reply::unknown()))
         else {
-            return false;
+            return;
         };
-        let has_job_queues =
-            service.gauges.first().is_some_and(|gauges| gauges.has_had_list.load(Ordering::Relaxed));
-        let may_have_counted = self.may_count && is(error, &Reply::unknown());
-        self.has_list_command || (has_job_queues && !may_have_counted)
+
+        let may_have_counted = self.may_count && (self.reply_count > 1 || is(error, &Reply::unknown()));
+        self.ends_connection |= !may_have_counted && (self.has_list_command || has_job_queues());
     }
+}
+
+pub(super) fn has_job_queues(service: &Service) -> bool {
+    service.gauges.first().is_some_and(|gauges| gauges.has_had_list.load(Ordering::Relaxed))
 }
 
 fn is(text: &str, error: &Reply) -> bool {
@@ -93,5 +98,31 @@ impl Connection {
 
     fn is_idle(&self) -> bool {
         self.input.is_empty() && self.session.queued_bytes().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_closed(commands: &[&str], replies: &[Reply]) -> bool {
+        let mut unanswered = Unanswered::default();
+        for command in commands {
+            unanswered
+                .add(&Step { arguments: command.split(' ').map(|word| word.to_owned().into()).collect() });
+        }
+        for reply in replies {
+            unanswered.answer(reply, || true);
+        }
+        unanswered.ends_connection
+    }
+
+    #[test]
+    fn a_connection_is_not_closed_if_a_repetition_could_count_twice() {
+        assert!(is_closed(&["set k v", "lpush q x"], &[Reply::ok(), Reply::unknown()]));
+        assert!(is_closed(&["incr n", "lpush q x"], &[unavailable()]));
+
+        assert!(!is_closed(&["incr n", "llen q"], &[Reply::unknown()]));
+        assert!(!is_closed(&["incr n", "set k v"], &[Reply::Integer(1), unavailable()]));
     }
 }

@@ -8,21 +8,21 @@ use quartet_security::WriteHalf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CLIENT_TIMEOUT, Connection, OWN_BYTES, slow};
+use super::{CLIENT_TIMEOUT, Connection, OWN_BYTES, leaving, slow};
 use crate::service::channels::Subscriber;
 use crate::service::transit::NoMemory;
 
 /// Replies are collected for so long. A client that hears nothing of its pipeline gives up, or sends it again.
 const COLLECT_TIME: Duration = Duration::from_millis(100);
 /// The limit for requests of a client that does not read its replies yet.
-const UNREAD_BYTES_MAX: usize = 16 << 20;
+pub(super) const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// How long a client may still send after the last reply.
 const LINGER: Duration = Duration::from_secs(2);
 
 impl Connection {
     pub(super) fn reply(&mut self, reply: &Reply) {
         self.session.count_reply(reply);
-        self.unanswered.ends_connection |= self.unanswered.replaces(self.session.service(), reply);
+        self.unanswered.answer(reply, || leaving::has_job_queues(self.session.service()));
         if self.unanswered.ends_connection {
             return;
         }
