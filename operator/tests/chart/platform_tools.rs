@@ -19,7 +19,10 @@ fn kept_crds_are_never_pruned() {
         assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled");
     }
 
-    for crd in render(&["crds.keep=false"]).of_kind("CustomResourceDefinition") {
+    let removable = render(&["crds.keep=false"]);
+    let crds = removable.of_kind("CustomResourceDefinition");
+    assert_eq!(crds.len(), quartet_crds::all().len());
+    for crd in crds {
         assert_eq!(crd["metadata"]["annotations"], Value::Null);
     }
 }

@@ -337,6 +337,7 @@ async fn a_promotion_waits_for_the_highest_time_that_was_ever_reported() {
 async fn the_time_that_a_released_operator_has_reported_becomes_the_floor() {
     let site = Site::following().await;
     let reported = site.status("replayedUntil");
+    assert!(reported.is_string(), "{reported}");
     site.0.api.edit(&site.0.path, |obj| obj["status"]["restore"]["highestReplayedUntil"] = Value::Null);
 
     site.report(json!({"until": minutes_ago(8)})).await;

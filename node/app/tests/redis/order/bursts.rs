@@ -1,12 +1,13 @@
 //! Long pipelines and transactions of plain writes, which go to all partitions at once.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use quartet_client::partition_of;
-use quartet_test_support::{Cluster, MEMBERS, Signal, sized, until};
+use quartet_test_support::{Cluster, MEMBERS, Signal, sized, until, until_true};
 
 use crate::redis::client::Client;
 
@@ -14,7 +15,12 @@ const PARTITIONS: u16 = 8;
 const KEYS: usize = 100;
 
 async fn start() -> Cluster {
-    Cluster::start(&["sync", "--partitions", &PARTITIONS.to_string(), "--durable-keys", "durable:*"]).await
+    start_with(Vec::new()).await
+}
+
+async fn start_with(environment: Vec<(&str, PathBuf)>) -> Cluster {
+    let role = ["sync", "--partitions", &PARTITIONS.to_string(), "--durable-keys", "durable:*"];
+    Cluster::start_with(&role, environment).await
 }
 
 /// Even rounds are transactions.
@@ -170,14 +176,21 @@ async fn a_flush_does_not_delete_a_later_write_of_a_long_pipeline_and_miss_an_ea
 
 #[tokio::test]
 async fn the_durable_keys_of_a_long_pipeline_survive_the_crash_of_all_members() {
-    let mut cluster = start().await;
+    let log_bursts = ("RUST_LOG", "info,quartet_sync::service::cache::runtime::locks=debug".into());
+    let mut cluster = start_with(vec![log_bursts]).await;
     let mut client = Client::new(&cluster, 0);
     assert_eq!(client.ask("SETNX lock 0"), ":1");
-    for (round, durable) in (1..).zip(["lock", "durable:1", "durable:2"]) {
-        let mut commands: Vec<_> = (0..KEYS).map(|key| format!("SET {key} 1")).collect();
-        commands[KEYS / 2] = format!("SET {durable} 1");
-        assert_eq!(send(&mut client, round, &commands).unwrap(), ["+OK"; KEYS]);
-    }
+
+    // A member tries no burst until it knows that all members can take part.
+    until_true("a burst is tried and refused", async || {
+        for (round, durable) in (1..).zip(["lock", "durable:1", "durable:2"]) {
+            let mut commands: Vec<_> = (0..KEYS).map(|key| format!("SET {key} 1")).collect();
+            commands[KEYS / 2] = format!("SET {durable} 1");
+            assert_eq!(send(&mut client, round, &commands).unwrap(), ["+OK"; KEYS]);
+        }
+        cluster.members[0].output().contains("a burst did not get its locks")
+    })
+    .await;
 
     (0..MEMBERS).for_each(|member| cluster.kill(member));
     cluster.start_all();

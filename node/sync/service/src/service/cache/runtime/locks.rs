@@ -86,6 +86,7 @@ impl Runtime {
         let is_granted =
             |outcome: &Outcome| matches!(outcome, Outcome::Updated(answer) if !answer.is_empty());
         if !outcomes.iter().all(is_granted) || clock::now() > deadline {
+            tracing::debug!("a burst did not get its locks, so its writes go one after the other");
             return None;
         }
         locked.is_incomplete_burst = false;
