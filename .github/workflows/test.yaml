@@ -19,6 +19,7 @@ jobs:
     env:
       CARGO_INCREMENTAL: 0
       CARGO_TARGET_DIR: ${{ github.workspace }}/target
+      QUARTET_CI_MINUTES: 170
     # Without the cache, everything is compiled.
     timeout-minutes: 180
     steps:
@@ -45,11 +46,18 @@ jobs:
           sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
           "${apt[@]}" install --no-install-recommends postgresql-15 python3-venv
           sudo systemctl stop postgresql
+      # Ubuntu's MariaDB is too old for the notifications of membership that the images use.
+      - name: Add MariaDB's own repository, from which the tests then install it
+        run: |
+          curl -fsSL https://r.mariadb.com/downloads/mariadb_repo_setup |
+            sudo bash -s -- --mariadb-server-version=mariadb-10.11 --skip-maxscale --skip-tools
       - name: Install the Rust toolchain
         run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
         with:
-          key: ${{ matrix.part }}
+          # All parts have the same dependencies, and a copy for each would exceed the repository's 10 GB.
+          shared-key: test
+          save-if: ${{ matrix.part == 'default' }}
           cache-directories: ~/.cache/quartet/earlier
           cache-on-failure: true
       # Root is for installing packages and for the routes to pods.

@@ -1,11 +1,17 @@
-//! `--deadline`: lets a turn end in time on a slow machine. What does not run is listed, and is no failure.
+//! `--deadline`: lets a turn end in time on a slow machine. What does not run is listed, and is no failure, unless it
+//! seems to hang.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::anyhow;
+use tokio::time::Instant;
 
 use crate::report::Outcome;
 
 /// Nothing starts in this time before the deadline, so that most of what has started can finish.
 const LAST_START_BEFORE: Duration = Duration::from_mins(10);
+/// A test that is stopped after this many times its recorded duration has not only met a slow machine.
+const HANGS_AFTER_TIMES: u64 = 4;
 
 #[derive(Clone, Copy, Default)]
 pub struct Deadline(Option<SystemTime>);
@@ -15,6 +21,8 @@ pub struct Deadline(Option<SystemTime>);
 pub enum Missed {
     NotStarted,
     Stopped,
+    /// Stopped after this time, which is far more than the test usually needs.
+    Hung(Duration),
 }
 
 impl Deadline {
@@ -32,6 +40,18 @@ impl Deadline {
         }
         tokio::time::timeout(left, work).await.map_err(|_| Missed::Stopped)
     }
+
+    /// The same for a test that usually takes these seconds, and compiles nothing.
+    pub async fn run_test<T>(self, seconds: u64, test: impl Future<Output = T>) -> Result<T, Missed> {
+        let began = Instant::now();
+        let result = self.run(test).await;
+
+        let took = began.elapsed();
+        if matches!(result, Err(Missed::Stopped)) && took.as_secs() > HANGS_AFTER_TIMES * seconds {
+            return Err(Missed::Hung(took));
+        }
+        result
+    }
 }
 
 impl Missed {
@@ -39,6 +59,10 @@ impl Missed {
         let why = match self {
             Self::NotStarted => "too little time was left before the deadline",
             Self::Stopped => "stopped at the deadline",
+            Self::Hung(took) => {
+                let why = anyhow!("stopped after more than {HANGS_AFTER_TIMES} times its recorded duration");
+                return Outcome::report(name, took, Err(why));
+            }
         };
         Outcome::skipped(name, why)
     }
@@ -59,6 +83,15 @@ mod tests {
         assert_eq!(outcome(Some(11), 12).await, Err(Missed::Stopped));
         assert_eq!(outcome(Some(9), 1).await, Err(Missed::NotStarted));
         assert_eq!(outcome(None, 1000).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopped_test_fails_if_it_has_run_far_longer_than_usual() {
+        for (usual_seconds, fails) in [(0, true), (100, true), (200, false)] {
+            let deadline = Deadline(Some(SystemTime::now() + Duration::from_mins(11)));
+            let missed = deadline.run_test(usual_seconds, std::future::pending::<()>()).await.unwrap_err();
+            assert_eq!(missed.outcome("test").has_failed(), fails, "{usual_seconds}");
+        }
     }
 
     #[tokio::test]

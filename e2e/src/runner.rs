@@ -14,6 +14,7 @@ use kube::{Api, Client};
 use crate::bundle;
 use crate::cluster::{OPERATOR_NAMESPACE, hosts, ready};
 use crate::deadline::Deadline;
+use crate::durations;
 use crate::faults::{self, operator};
 use crate::machine::priority;
 use crate::paths::Paths;
@@ -61,9 +62,8 @@ pub async fn run(
                     failed => Outcome::report(scenario.name, Duration::ZERO, failed),
                 }
             };
-            outcomes.push(
-                deadline.run(Box::pin(run)).await.unwrap_or_else(|missed| missed.outcome(scenario.name)),
-            );
+            let ended = deadline.run_test(durations::seconds(scenario.name), Box::pin(run)).await;
+            outcomes.push(ended.unwrap_or_else(|missed| missed.outcome(scenario.name)));
         }
         outcomes
     };

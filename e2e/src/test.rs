@@ -15,7 +15,7 @@ use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
 use crate::scenarios::{Scenario, Tier};
-use crate::{consent, durations, needs, runner, up};
+use crate::{consent, durations, needs, runner, turn, up};
 
 pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Result<ExitCode> {
     let chosen = Chosen::new(paths, &options).await?;
@@ -38,7 +38,11 @@ pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Resul
 
     let _lock = RunLock::take(paths).await?;
     let deadline = Deadline::new(options.deadline);
-    let checks = Checks { paths, progress, options: &options, chosen: &chosen.checks, deadline };
+    let turn = match &options.turn {
+        Some(commit) => turn::number(paths, commit).await?,
+        None => 0,
+    };
+    let checks = Checks { paths, progress, options: &options, chosen: &chosen.checks, deadline, turn };
     let outcomes = if chosen.checks.is_empty() {
         Box::pin(on_cluster(checks, chosen.scenarios)).await
     } else if chosen.scenarios.is_empty() {

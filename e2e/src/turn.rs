@@ -48,8 +48,9 @@ fn rotation(number: usize) -> Vec<&'static str> {
     chosen
 }
 
-fn rotated(mut tests: Vec<&'static str>, number: usize) -> Vec<&'static str> {
-    let first = number * STRIDE % tests.len();
+/// The tests in their order, beginning with the one that this number of commits chooses.
+pub(crate) fn rotated<T>(mut tests: Vec<T>, number: usize) -> Vec<T> {
+    let first = (number * STRIDE).checked_rem(tests.len()).unwrap_or(0);
     tests.rotate_left(first);
     tests
 }

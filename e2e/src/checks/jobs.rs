@@ -12,11 +12,13 @@ use super::groups::Group;
 use super::programs::{self, TestProgram};
 use super::{Checks, DEADLINE, one, queue};
 use crate::deadline::Missed;
-use crate::durations;
 use crate::report::Outcome;
+use crate::{durations, turn};
 
-/// A short test that hangs must fail before the deadline of CI stops it, which would be no failure.
+/// A short test that hangs must not keep its core for the rest of the run.
 const SHORT_DEADLINE: Duration = Duration::from_mins(20);
+/// Jobs that take this long start first, so that no core is idle for long at the end.
+const LONG_JOB_SECONDS: u64 = 60;
 const PANIC_LINES: usize = 60;
 
 /// One process.
@@ -56,9 +58,8 @@ pub(super) async fn run(checks: Checks<'_>, groups: &[Group], is_long: bool) -> 
         return std::iter::once(built).chain(skipped).collect();
     }
 
-    let mut jobs: Vec<_> =
-        groups.iter().zip(names()).flat_map(|(group, name)| Job::all(group, name, &programs)).collect();
-    jobs.sort_by_key(|job| Reverse(durations::of_test(&job.name)));
+    let jobs = groups.iter().zip(names()).flat_map(|(group, name)| Job::all(group, name, &programs));
+    let jobs = in_order(jobs.collect(), checks.turn);
 
     let began = Instant::now();
     let ended = run_all(checks, &jobs, is_long).await;
@@ -66,6 +67,16 @@ pub(super) async fn run(checks: Checks<'_>, groups: &[Group], is_long: bool) -> 
     checks.progress.took(began, "all of these tests");
 
     std::iter::once(built).chain(names().flat_map(|name| outcomes(name, &ended, took))).collect()
+}
+
+/// The longest jobs come first. The turn decides the order of the others, because the deadline cuts off the last ones.
+fn in_order(jobs: Vec<Job<'_>>, turn: usize) -> Vec<Job<'_>> {
+    let (mut long, short): (Vec<_>, Vec<_>) =
+        jobs.into_iter().partition(|job| durations::of_test(&job.name) >= LONG_JOB_SECONDS);
+
+    long.sort_by_key(|job| Reverse(durations::of_test(&job.name)));
+    long.extend(turn::rotated(short, turn));
+    long
 }
 
 async fn run_all<'a>(checks: Checks<'_>, jobs: &'a [Job<'a>], is_long: bool) -> Vec<Ended<'a>> {
@@ -107,7 +118,8 @@ impl<'a> Job<'a> {
 
     async fn run(&'a self, checks: Checks<'_>, is_long: bool) -> Ended<'a> {
         let began = Instant::now();
-        let result = checks.deadline.run(Box::pin(self.run_program(checks, is_long))).await;
+        let seconds = if is_long { durations::seconds(self.check) } else { durations::of_test(&self.name) };
+        let result = checks.deadline.run_test(seconds, Box::pin(self.run_program(checks, is_long))).await;
         let took = began.elapsed();
 
         if let Ok(result) = &result {
@@ -203,6 +215,14 @@ mod tests {
 
         assert_eq!(processes("server-tests/sqs"), [&tests[..1], &tests[1..2]]);
         assert_eq!(processes("applications/galera"), [&tests[2..]]);
+    }
+
+    #[test]
+    fn each_short_test_is_the_last_in_some_turn() {
+        let programs = [TestProgram::listing("servers", &["sqs::a", "sqs::b", "sqs::c"])];
+        let last = |turn| in_order(jobs("server-tests/sqs", &programs), turn).pop().unwrap().name;
+
+        assert_eq!((1000..1003).map(last).collect::<std::collections::BTreeSet<_>>().len(), 3);
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod release;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::args::Test;
 use crate::command::Command;
@@ -25,6 +25,8 @@ const DEADLINE: Duration = Duration::from_hours(1);
 /// Seeds of the simulation. 200 take half a minute on 2 cores.
 const SEEDS: u64 = 200;
 const ALL_SEEDS: u64 = 1000;
+const WORKFLOW_TOOLS: [tools::Need; 3] =
+    [tools::Need::Only("actionlint"), tools::Need::Only("mdbook"), tools::Need::Only("lychee")];
 /// The checks that run before the unit tests.
 const FIRST: &[&str] = &["format", "licences", "chart", "workflows"];
 /// The checks that compile. They run after the unit tests, and before the tests with servers.
@@ -46,7 +48,7 @@ pub fn add_needs(name: &str, needs: &mut ForTests) {
     let is_group = groups::WITH_SERVERS.iter().any(|group| group.long == name || group.short == Some(name));
     match name {
         "chart" => needs.tools.push(tools::Need::Only("helm")),
-        "workflows" => needs.tools.push(tools::Need::Only("actionlint")),
+        "workflows" => needs.tools.extend(WORKFLOW_TOOLS),
         "licences" => needs.tools.push(tools::Need::Only("cargo-deny")),
         "clients" => needs.tools.push(tools::Need::Clients),
         "console-pages" => needs.packages.extend([packages::BROWSER, packages::POSTGRES].concat()),
@@ -65,6 +67,8 @@ pub struct Checks<'a> {
     pub options: &'a Test,
     pub chosen: &'a [&'static str],
     pub deadline: Deadline,
+    /// The [number](crate::turn::number) of the turn, or 0 if this run is none.
+    pub turn: usize,
 }
 
 impl Checks<'_> {
@@ -153,13 +157,26 @@ impl Checks<'_> {
     }
 }
 
-/// Checks the syntax and the expressions of the workflows.
+/// Checks the syntax and the expressions of the workflows, and runs the commands of the workflow `manual`.
 async fn workflows(paths: &Paths, progress: &Progress) -> Result<()> {
-    tools::ensure(paths, progress, tools::Need::Only("actionlint")).await?;
+    for tool in WORKFLOW_TOOLS {
+        tools::ensure(paths, progress, tool).await?;
+    }
+    let log = paths.logs().join("check-workflows.log");
+
     let folder = paths.checkout().join(".github/workflows");
-    let files = std::fs::read_dir(folder)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
-    let lint = Command::new(tools::path(paths, "actionlint")).args(files);
-    Ok(lint.logged(&paths.logs().join("check-workflows.log")).await?)
+    let files = std::fs::read_dir(&folder)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
+    Command::new(tools::path(paths, "actionlint")).args(files).logged(&log).await?;
+
+    let manual = std::fs::read_to_string(folder.join("manual.yaml"))?;
+    let commands: Vec<_> =
+        manual.lines().filter_map(|line| line.trim_start().strip_prefix("- run: ")).collect();
+    ensure!(!commands.is_empty(), "the workflow `manual` has no commands");
+
+    let shell = Command::new("bash").args(["-euc", &commands.join("\n")]).dir(paths.checkout());
+    let shell =
+        shell.env("PATH", clients::search_path(paths)).env("GITHUB_SERVER_URL", "https://example.com");
+    Ok(shell.env("GITHUB_REPOSITORY", "quartet").env("GITHUB_SHA", "main").logged(&log).await?)
 }
 
 /// Runs a check and prints its result.
