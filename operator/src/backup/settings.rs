@@ -167,11 +167,17 @@ pub(super) fn add<Call>(
         policy.spec.get_or_insert_default().egress.get_or_insert_default().extend(rules.clone());
     }
 
+    // Remove after 0.8. A member of 0.7.0 reads the two files one after the other. If the first came and the second went
+    // in between, it would find no target, and PostgreSQL would stop keeping the WAL for the archive.
+    let without_options = target.as_ref().filter(|target| target.options == TargetOptions::default());
+    let backup_file = without_options.map(|extended| json!(extended.target));
+
     let extended = OptionsFile {
         backup: target,
         restore: view.restore().map(|spec| options::style(&spec.s3)).unwrap_or_default(),
     };
     let files = [
+        (BACKUP_FILE, backup_file),
         (RESTORE_FILE, restore.map(|it| json!(it))),
         (OPTIONS_FILE, (extended != OptionsFile::default()).then(|| json!(extended))),
     ];

@@ -41,7 +41,8 @@ fn the_last_valid_settings_are_also_found_in_the_file_of_earlier_releases() {
     let target = world.target().unwrap();
     let files = world.members.secret.as_mut().unwrap().data.as_mut().unwrap();
     files.remove(FILE);
-    files.insert(BACKUP_FILE.to_owned(), text(&json!(target).to_string()));
+    let before = files.insert(BACKUP_FILE.to_owned(), text(&json!(target).to_string()));
+    assert!(before.is_some(), "members of 0.7.0 must not miss this file");
 
     world.keys.clear();
     world.reconcile(Plan::settled());

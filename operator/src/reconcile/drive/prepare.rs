@@ -129,13 +129,22 @@ async fn finish<K: Kind>(
     situation: &mut Situation<K>,
     in_effect: &CommonSpec,
 ) -> Result<(), Failure> {
-    // A hibernation stops old members without starting new ones, so it is the way out.
-    if in_effect.hibernated || in_effect.paused || situation.stops_copy {
+    if in_effect.paused || situation.stops_copy {
         return adjust(ctx, situation, in_effect).await;
     }
 
     let versions = Versions::ask::<K>(ctx, &situation.obj, &situation.seen).await;
-    if let Some(hold) = versions.hold::<K>(&situation.obj) {
+    let hold = versions.hold::<K>(&situation.obj);
+    if in_effect.hibernated {
+        // A hibernation stops old members without starting new ones, so it is the way out. They keep their settings to the end.
+        if hold.is_some() {
+            let is_settings = |kind| matches!(kind, ObjectKind::Secret | ObjectKind::ConfigMap);
+            situation.plan.apply.retain(|child| !is_settings(child.object.kind()));
+        }
+        return adjust(ctx, situation, in_effect).await;
+    }
+
+    if let Some(hold) = hold {
         let view = backups::view::<K>(&situation.obj, &situation.seen);
         situation.backups = view.map(|view| Decision::stopped(&view, hold.reason, &hold.message));
         situation.plan = hold;

@@ -165,6 +165,7 @@ async fn restored_objects_are_adopted_with_their_secrets_but_not_their_folder_fo
             for secret in all.values_mut() {
                 *secret = secret["data"].take();
                 secret["backup-options.json"] = Value::Null;
+                secret["backup.json"] = Value::Null;
             }
             all
         };

@@ -77,7 +77,10 @@ async fn members_before_the_last_release_are_left_alone_until_a_hibernation_repl
                 assert!(condition.contains("0.7.0 (commit 10a591e6)"), "{name}: {condition}");
             }
 
+            let secrets = namespace.all("/secrets/");
             namespace.change(&json!({"spec": {"hibernated": true}}));
+            namespace.round().await;
+            assert_eq!(namespace.all("/secrets/"), secrets, "{}", namespace.path);
             for _ in 0..6 {
                 namespace.round().await;
                 namespace.scale_down();
