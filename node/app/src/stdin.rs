@@ -27,10 +27,15 @@ pub(crate) fn lines() -> impl Iterator<Item = anyhow::Result<String>> {
 }
 
 /// Reads UTF-8, or UTF-16 that has a byte order mark.
-fn lines_of(input: impl Read) -> impl Iterator<Item = anyhow::Result<String>> {
+fn lines_of(mut input: impl BufRead) -> impl Iterator<Item = anyhow::Result<String>> {
+    // The decoder replaces what is broken in UTF-16, and nobody would notice that the line has changed.
+    let is_utf16 = matches!(input.fill_buf(), Ok([0xfe | 0xff, ..]));
     let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
-    BufReader::new(decoded).lines().zip(1_u64..).map(|(line, number)| {
+
+    BufReader::new(decoded).lines().zip(1_u64..).map(move |(line, number)| {
         let line = line.with_context(|| format!("cannot read line {number} of standard input"))?;
+        let is_broken = is_utf16 && line.contains(char::REPLACEMENT_CHARACTER);
+        ensure!(!is_broken, "line {number} of standard input is not valid UTF-16");
         Ok(text::unmarked(&line).to_owned())
     })
 }
@@ -58,5 +63,6 @@ mod tests {
         assert_eq!(read(utf16).unwrap(), ["ä", "b", "c"]);
         assert!(read("").unwrap().is_empty());
         assert!(read(*b"a\ncaf\xe9\n").unwrap_err().to_string().contains("line 2"));
+        assert!(read(*b"\xff\xfea\0b").unwrap_err().to_string().contains("not valid UTF-16"));
     }
 }
