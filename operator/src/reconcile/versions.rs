@@ -17,7 +17,7 @@ use crate::{
 
 /// What the members of one resource say about their programs.
 pub(super) struct Versions {
-    /// By the names of the pods.
+    /// The name of each pod that has answered, with its answer.
     answers: Vec<(String, About)>,
     /// The pods that exist, but have not answered.
     silent: Vec<String>,

@@ -267,7 +267,7 @@ impl Sources {
     }
 }
 
-/// For the arguments of `EVAL` or `EVALSHA`.
+/// The arguments are those of `EVAL` or `EVALSHA`.
 pub(super) fn has_several_keys(arguments: &[Bytes]) -> bool {
     arguments.get(2).is_some_and(|count| number(count).is_ok_and(|count| count > 1))
 }

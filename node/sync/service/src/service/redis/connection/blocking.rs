@@ -23,7 +23,7 @@ pub(super) struct Wait {
 }
 
 enum Waited {
-    /// By the list with this position.
+    /// The list with this position may have an element.
     Woken(usize),
     TimedOut,
     /// The client has gone or has sent too much, or the member stops.
