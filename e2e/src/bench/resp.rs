@@ -45,6 +45,16 @@ impl Redis {
         Ok(text)
     }
 
+    /// Sends BRPOP, and returns whether it got an element before the timeout.
+    pub(super) async fn blocking_pop(&mut self, list: &str, seconds: &str) -> Result<bool> {
+        self.0.write(&[encode(&["BRPOP", list, seconds]).as_bytes()]).await?;
+        match &self.0.line().await?[..] {
+            "*-1" => Ok(false),
+            "*2" => self.read_replies(2).await.map(|()| true),
+            line => bail!("the reply is {line}"),
+        }
+    }
+
     async fn read_replies(&mut self, mut unread: usize) -> Result<()> {
         while unread > 0 {
             let line = self.0.line().await?;

@@ -1,4 +1,4 @@
-//! What commands of the cache cost: reads, commands on small and large collections, pipelines between distant members, and many keys.
+//! What commands of the cache cost: reads, commands on small and large collections, pipelines between distant members, many keys, and idle workers.
 //!
 //! Redis syncs every write in the tables that have durable keys. The client's member does not lead the first partition.
 
@@ -15,18 +15,19 @@ use super::super::resp::Redis;
 use super::super::{data, settings};
 use super::members::System::{EightPartitions, Quartet, SyncingRedis};
 use super::members::{Members, Program, System};
-use super::{libraries, many_keys, reads, set_pipelines};
+use super::{libraries, many_keys, reads, set_pipelines, waiters};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
 const SYSTEMS: [System; 4] = [Quartet, EightPartitions, System::Redis, SyncingRedis];
-const TABLES: [(&str, &[System]); 6] = [
+const TABLES: [(&str, &[System]); 7] = [
     ("reads", &[Quartet, System::Redis]),
     ("collections", &[Quartet, SyncingRedis]),
     ("libraries", &[Quartet, EightPartitions, System::Redis]),
     ("pipelines", &[Quartet, EightPartitions, SyncingRedis]),
     ("set-pipelines", &[Quartet, EightPartitions, System::Redis]),
     ("many-keys", &[Quartet, EightPartitions, SyncingRedis]),
+    ("waiters", &[Quartet, SyncingRedis]),
 ];
 
 const SIZES: [usize; 2] = [100, 100_000];
@@ -55,6 +56,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
             let mut row = match table {
                 "reads" => Box::pin(reads::measure(program, &folder, progress)).await?,
                 "collections" => collections(program, &folder).await?,
+                "waiters" => waiters::measure(program, &folder).await?,
                 "many-keys" => {
                     let tools = System::Redis.program(paths, progress).await?.path.with_file_name("");
                     many_keys::measure(program, &tools, &folder).await?

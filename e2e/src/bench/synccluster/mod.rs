@@ -16,6 +16,7 @@ mod redis;
 mod script;
 mod set_pipelines;
 mod side;
+mod waiters;
 
 use std::path::Path;
 
