@@ -63,6 +63,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "index lookups that need two shards, in 20,000 and 200,000 rows, compared with one server; the rows that move";
     "router-tpch" = router::tpch::run:
         "the 22 queries of TPC-H on two shards, compared with one server; highest memory of the router (QUARTET_TPCH_SCALE)";
+    "router-work" = router::work::run:
+        "CPU time of all servers for migrations, bulk writes, long statements and many connections, compared with PostgreSQL behind PgBouncer";
     "soak" = soak::run [duration]:
         "memory, open files, disk and latency of all kinds in each quarter of --duration, under churn and kills (QUARTET_SOAK_RATE)";
     "storage" = storage::run:
@@ -72,7 +74,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "sync-backlog" = synccluster::backlog::run:
         "memory and pauses of locks with 1,000,000 messages of 1 KiB: publishing, catching up and restarting";
     "sync-cache" = synccluster::costs::run:
-        "first reads and hits with and without evictions, commands on large collections, requests of libraries and pipelines between distant members, and 300,000 durable keys, compared with Redis";
+        "first reads and hits with and without evictions, commands on large collections, requests of libraries and pipelines between distant members, 300,000 durable keys, and 1,000 idle workers, compared with Redis";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:

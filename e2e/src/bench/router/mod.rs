@@ -12,6 +12,8 @@ pub(super) mod moves;
 mod scaling;
 mod servers;
 pub(super) mod tpch;
+pub(super) mod work;
+mod workloads;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -30,7 +32,7 @@ use crate::machine::{packages, rust};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::wait::until;
-use servers::{Database, Layout, scram_secret, start_pgbouncer};
+use servers::{Database, Layout, Pooling, scram_secret, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
 const PARTS: [&str; 9] = [
@@ -139,7 +141,7 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
     let router = System::router("router", &plain);
     let direct = router.direct().await?;
     let secret = scram_secret(direct.port).await?;
-    let (pgbouncer, port) = start_pgbouncer(direct.port, &secret, folder)?;
+    let (pgbouncer, port) = start_pgbouncer(direct.port, &secret, Pooling::Sessions, folder)?;
     let bouncer = System { name: "PgBouncer", port, proxy: Some(&pgbouncer), ..direct };
     until("PgBouncer", START_DEADLINE, async || bouncer.sql("SELECT 1").await).await?;
     let secured = Database::start(node, &folder.join("tls"), Layout { is_secured: true, ..layout })?;

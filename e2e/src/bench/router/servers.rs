@@ -126,15 +126,31 @@ pub(super) async fn scram_secret(port: u16) -> Result<String> {
     Ok(crate::command::Command::new("psql").args(["-XAt", "-c", sql, &uri]).text().await?.trim().to_owned())
 }
 
-/// It pools sessions, which costs it least. Before version 1.21, it has no other mode for prepared statements.
-pub(super) fn start_pgbouncer(server_port: u16, secret: &str, folder: &Path) -> Result<(Process, u16)> {
+/// How long a client of PgBouncer keeps a connection to the server.
+#[derive(Clone, Copy)]
+pub(super) enum Pooling {
+    /// This costs PgBouncer least. Before version 1.21, it has no other mode for prepared statements.
+    Sessions,
+    Transactions,
+}
+
+pub(super) fn start_pgbouncer(
+    server_port: u16,
+    secret: &str,
+    pooling: Pooling,
+    folder: &Path,
+) -> Result<(Process, u16)> {
     let port = free_port();
+    let mode = match pooling {
+        Pooling::Sessions => "session",
+        Pooling::Transactions => "transaction",
+    };
     let users = write(folder, "users", &format!("\"app\" \"{secret}\"\n"))?;
     let config = format!(
         "[databases]\napp = host=127.0.0.1 port={server_port}\n\
          [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = session\n\
-         log_connections = 0\nlog_disconnections = 0\n",
+         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = {mode}\n\
+         max_client_conn = 600\nlog_connections = 0\nlog_disconnections = 0\n",
         users.display()
     );
     let installed = Path::new("/usr/sbin/pgbouncer");
