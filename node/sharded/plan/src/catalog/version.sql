@@ -9,12 +9,22 @@ DO $$ BEGIN
   END IF;
 END $$;
 
+-- For a transaction that keeps its snapshot: an UPDATE would fail there if other DDL has committed since.
+--
+-- No DDL is checked with this `session_replication_role`. Changing it makes the connection discard all its plans.
+CREATE OR REPLACE FUNCTION quartet.replace_catalog_version(body text) RETURNS void LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+BEGIN
+  EXECUTE format('CREATE OR REPLACE FUNCTION quartet.catalog_version() RETURNS bigint LANGUAGE sql IMMUTABLE '
+                 'SET search_path = pg_catalog, pg_temp AS %L', body);
+END $$;
+
 -- The last step of a transaction with DDL, on each shard in their order. Shard 0 chooses the version, and the others are
 -- given it. The time keeps a version that a failover has lost from being used again.
 --
--- The lock conflicts only with itself. No DDL is checked with this `session_replication_role`.
+-- The lock conflicts only with itself.
 CREATE OR REPLACE FUNCTION quartet.renew_catalog(given bigint) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER
-SET search_path = pg_catalog, pg_temp SET session_replication_role = replica SET lock_timeout = 0 AS $$
+SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 AS $$
 DECLARE
   now_us CONSTANT bigint := extract(epoch FROM clock_timestamp()) * 1000000;
   version bigint;
@@ -27,8 +37,12 @@ BEGIN
 
   LOCK quartet.state IN SHARE UPDATE EXCLUSIVE MODE;
   version := coalesce(given, greatest(quartet.catalog_version() + 1, now_us));
-  EXECUTE format('CREATE OR REPLACE FUNCTION quartet.catalog_version() RETURNS bigint LANGUAGE sql IMMUTABLE '
-                 'SET search_path = pg_catalog, pg_temp AS %L', 'SELECT ' || version);
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    PERFORM quartet.replace_catalog_version('SELECT ' || version);
+  ELSE
+    -- It fires no event trigger, and PostgreSQL discards only the plans that use the function.
+    UPDATE pg_proc SET prosrc = 'SELECT ' || version WHERE oid = to_regproc('quartet.catalog_version');
+  END IF;
   RETURN version;
 END $$;
 
