@@ -3,9 +3,11 @@
 //! The printer of `pg_query` has faults that change the meaning of a statement. So each text is parsed again, and is used
 //! only if that gives the tree that was printed.
 
-use pg_query::protobuf::{self, ObjectType, ParseResult, RawStmt, ResTarget, SelectStmt, TypeName};
+use pg_query::protobuf::a_const::Val;
+use pg_query::protobuf::{self, AConst, ObjectType, ParseResult, RawStmt, ResTarget, SelectStmt, TypeName};
 use pg_query::{Node, NodeEnum, NodeRef};
 use pg_query_prost::Message;
+use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::{SqlError, SqlState};
 
 use crate::parse::node::name_node;
@@ -18,6 +20,28 @@ const POSITIONS: [&str; 3] = ["location", "list_start", "list_end"];
 
 /// Converts an expression to SQL.
 pub(crate) fn sql(node: &Node) -> Result<String, SqlError> {
+    if let Some(NodeEnum::AConst(constant)) = &node.node
+        && let Some(text) = constant_sql(constant)
+    {
+        return Ok(text);
+    }
+    checked_sql(node)
+}
+
+/// An INSERT can have thousands of constants, and checking each of them would take most of its time.
+fn constant_sql(constant: &AConst) -> Option<String> {
+    Some(match &constant.val {
+        None if constant.isnull => "NULL".to_owned(),
+        Some(Val::Ival(integer)) => integer.ival.to_string(),
+        // The parser keeps the text of other numbers.
+        Some(Val::Fval(number)) => number.fval.clone(),
+        Some(Val::Boolval(truth)) => truth.boolval.to_string(),
+        Some(Val::Sval(text)) => escape_literal(&text.sval).trim_start().to_owned(),
+        None | Some(Val::Bsval(_)) => return None,
+    })
+}
+
+fn checked_sql(node: &Node) -> Result<String, SqlError> {
     let target = ResTarget { val: Some(Box::new(node.clone())), ..Default::default() };
     let select = SelectStmt {
         target_list: vec![Node { node: Some(NodeEnum::ResTarget(Box::new(target))) }],
@@ -158,6 +182,19 @@ mod tests {
         })
     }
 
+    fn constants() -> impl Strategy<Value = String> {
+        let quoted = |text: String| format!("'{}'", text.replace('\'', "''"));
+        prop_oneof![
+            "['\"\\\\$;a \n\r\tü😀-]{0,8}".prop_map(quoted),
+            "[^\0]{0,20}".prop_map(quoted),
+            r"E'(\\[\\'nt]|\\x41|\\u00fc|''|a){0,5}'",
+            r"(- ?){0,2}[0-9]{1,22}",
+            r"-?[0-9]{0,3}\.[0-9]{1,3}([eE][+-]?[0-9]{1,2})?",
+            r"-?(214748364[6-9]|0x[0-9a-fA-F]{1,10}|0o[0-7]{1,14}|1(_000){1,4})",
+            r"NULL|true|false|B'[01]{0,3}'|X'[0-9a-f]{0,3}'|\$\$['\\a]{0,3}\$\$",
+        ]
+    }
+
     #[test]
     fn every_type_is_printed_as_itself() {
         for (value, kind) in
@@ -202,6 +239,13 @@ mod tests {
         fn generated_expressions_are_printed_as_themselves(text in expressions()) {
             let Ok(node) = parse(&text) else { return Ok(()) };
             prop_assert!(sql(&node).is_ok(), "{text}");
+        }
+
+        #[test]
+        fn generated_constants_are_printed_as_the_checked_printer_does(text in constants()) {
+            // Two minus signs without a space begin a comment.
+            let Ok(node) = parse(&text) else { return Ok(()) };
+            prop_assert_eq!(sql(&node).unwrap(), checked_sql(&node).unwrap());
         }
     }
 }
