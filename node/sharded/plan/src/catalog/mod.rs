@@ -6,7 +6,7 @@ mod faults;
 mod oids;
 pub mod snapshot;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use code::{Code, add_unsharded};
@@ -56,6 +56,8 @@ pub struct Catalog {
     pub timed: bool,
     /// The OIDs of each shard. They are read when they are first needed.
     pub oids: Arc<[OnceLock<Arc<Oids>>]>,
+    /// Names of the relations whose change can change another one, such as views. They are found when they are first needed.
+    forwarding: OnceLock<HashSet<String>>,
 }
 
 impl Catalog {
@@ -145,6 +147,7 @@ impl Catalog {
             settings,
             timed,
             oids,
+            forwarding: OnceLock::new(),
         }
     }
 
@@ -188,6 +191,12 @@ impl Catalog {
     /// Whether the database has functions of its own.
     pub fn has_code(&self) -> bool {
         !self.schema.functions.is_empty()
+    }
+
+    /// Whether a change of this relation changes no other one, unless a trigger does that.
+    pub fn changes_only_itself(&self, name: &str) -> bool {
+        let forwarding = self.forwarding.get_or_init(|| forwarding(&self.snapshot));
+        self.schema.relations.contains_key(name) && !forwarding.contains(name)
     }
 
     /// OIDs of the sharded tables on shard 0.
@@ -249,6 +258,21 @@ pub fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSet<u32> 
         }
         family.extend(new.into_iter().flatten());
     }
+}
+
+/// Views, tables with rules that name other relations, parents, and the targets of foreign keys that cascade.
+fn forwarding(snapshot: &Snapshot) -> HashSet<String> {
+    let mut names = HashSet::new();
+    for relation in &snapshot.relations {
+        if !relation.table || relation.uses.iter().any(|used| !used.function) {
+            names.insert(relation.name.clone());
+        }
+
+        let cascading = relation.foreign.iter().filter(|key| key.cascades).map(|key| &key.target);
+        let causes = cascading.chain(&relation.parents).filter_map(|oid| snapshot.relation(*oid));
+        names.extend(causes.map(|cause| cause.name.clone()));
+    }
+    names
 }
 
 /// Errs on the safe side: names in `uses` have no schema.

@@ -128,6 +128,11 @@ impl Statement {
         self.depth.with_stack(|| statement_sql(self.node.clone()))
     }
 
+    /// False for a statement from a template.
+    pub fn has_tree(&self) -> bool {
+        !matches!(self.node, NodeEnum::AStar(_))
+    }
+
     /// Whether it has AND CHAIN.
     pub fn chains(&self) -> bool {
         matches!(&self.node, NodeEnum::TransactionStmt(step) if step.chain)

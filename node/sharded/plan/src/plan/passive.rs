@@ -1,19 +1,22 @@
-//! Recognizes DDL that runs no stored code, whatever the database has.
+//! Recognizes DDL that runs no stored code, or none that concerns the session.
 
 use pg_query::protobuf::{AlterTableType, ColumnDef, ConstrType};
 use pg_query::{Node, NodeEnum};
 
 use crate::parse::action::{Action, Command};
+use crate::parse::effects::Effects;
 use crate::parse::expression::is_one_of;
 use crate::parse::node::names;
+use crate::parse::scan::Scan;
 use crate::parse::statement::Statement;
+use crate::schema::database::Schema;
 
 /// PostgreSQL's own, beside those that the grammar knows. Another name may be that of a domain.
 const PLAIN_TYPES: &str =
     "bool bytea date float4 float8 inet int2 int4 int8 json jsonb text timestamptz tsvector uuid";
 
 impl Statement {
-    /// Whether it is DDL that computes no value for a row. It has no effects on the session, and uses no plans of code.
+    /// Whether it is DDL that computes no value for a row, whatever the database has. It has no effects on the session, and uses no plans of code.
     pub fn is_passive(&self) -> bool {
         if self.action != Action::AllShards(Command::Definition) {
             return false;
@@ -44,6 +47,30 @@ impl Statement {
             _ => false,
         }
     }
+
+    /// Whether it is DDL that neither runs code with effects on the session, nor attaches such code to anything. After it,
+    /// `schema` still answers this question for the next command, although it lacks the new definitions.
+    ///
+    /// For example, a new foreign key between two tables qualifies, unless a trigger of one of them changes a setting.
+    pub fn avoids_session_code(&self, schema: &Schema) -> bool {
+        // These define no function, and the scan finds every function, type and relation that they attach.
+        let shows_its_code = matches!(
+            self.node,
+            NodeEnum::AlterEnumStmt(_)
+                | NodeEnum::AlterOwnerStmt(_)
+                | NodeEnum::AlterSeqStmt(_)
+                | NodeEnum::AlterTableStmt(_)
+                | NodeEnum::CommentStmt(_)
+                | NodeEnum::CreateEnumStmt(_)
+                | NodeEnum::CreateSeqStmt(_)
+                | NodeEnum::CreateStmt(_)
+                | NodeEnum::DropStmt(_)
+                | NodeEnum::GrantStmt(_)
+                | NodeEnum::IndexStmt(_)
+        );
+        let as_change = Scan { changes: 1, ..self.scan.clone() };
+        shows_its_code && schema.effects(&as_change).on_session() == Effects::default()
+    }
 }
 
 fn is_passive_change(change: &Node) -> bool {
@@ -55,10 +82,16 @@ fn is_passive_change(change: &Node) -> bool {
             kind,
             AlterTableType::AtChangeOwner
                 | AlterTableType::AtColumnDefault
+                | AlterTableType::AtDisableTrig
+                | AlterTableType::AtDisableTrigAll
+                | AlterTableType::AtDisableTrigUser
                 | AlterTableType::AtDropColumn
                 | AlterTableType::AtDropConstraint
                 | AlterTableType::AtDropNotNull
                 | AlterTableType::AtEnableRowSecurity
+                | AlterTableType::AtEnableTrig
+                | AlterTableType::AtEnableTrigAll
+                | AlterTableType::AtEnableTrigUser
                 | AlterTableType::AtForceRowSecurity
                 | AlterTableType::AtSetNotNull
         ),

@@ -1,7 +1,8 @@
 //! Parses and plans a statement once, however often it comes and whatever its literals are.
 //!
 //! A template is a statement with parameters in the place of its literals. If its plan and the literals lead to one shard,
-//! that shard gets the client's own text. All other statements are parsed as they are.
+//! that shard gets the client's own text. A statement that comes with parameters is its own template. All other statements
+//! are parsed as they are.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,14 +20,16 @@ use crate::route::keys::Keys;
 use crate::schema::database::{Location, Schema};
 use crate::schema::key::Parameters;
 
-/// Longer texts are not remembered.
-const TEXT_MAX: usize = 4 << 10;
-/// Bytes of text in one generation of [`Recent`]. A syntax tree needs up to a hundred times as much.
-const GENERATION_BYTES: usize = 64 << 10;
+/// The syntax trees of longer texts are not remembered. A tree needs up to a hundred times as much memory as its text.
+const PARSED_TEXT_MAX: usize = 4 << 10;
+const PARSED_GENERATION_BYTES: usize = 64 << 10;
+/// Longer texts get no template. The limits are higher, because a template keeps no tree.
+const TEMPLATE_TEXT_MAX: usize = 64 << 10;
+const TEMPLATE_GENERATION_BYTES: usize = 512 << 10;
 
-/// Values by their texts. One that is not used for two generations is dropped.
+/// Values by their texts. One that is not used for two generations is dropped. A generation has `BYTES` of texts.
 #[derive(Debug)]
-pub(crate) struct Recent<T, const BYTES: usize = GENERATION_BYTES>(Mutex<Generations<T>>);
+pub(crate) struct Recent<T, const BYTES: usize>(Mutex<Generations<T>>);
 
 #[derive(Debug)]
 struct Generations<T> {
@@ -65,11 +68,11 @@ impl<T, const BYTES: usize> Recent<T, BYTES> {
 
 /// Statements that clients send again and again: those with parameters, and the steps of transactions.
 #[derive(Default)]
-pub struct Parsed(Recent<Statement>);
+pub struct Parsed(Recent<Statement, PARSED_GENERATION_BYTES>);
 
 impl Parsed {
     pub fn read(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
-        if text.len() > TEXT_MAX {
+        if text.len() > PARSED_TEXT_MAX {
             return read(text);
         }
         if let Some(known) = self.0.get(text) {
@@ -88,7 +91,7 @@ impl Parsed {
 
 /// The plans for one schema. `None`: statements of this form must be parsed.
 #[derive(Debug, Default)]
-pub struct Templates(Recent<Option<Template>>);
+pub struct Templates(Recent<Option<Template>, TEMPLATE_GENERATION_BYTES>);
 
 #[derive(Debug)]
 struct Template {
@@ -102,9 +105,7 @@ impl Templates {
     /// The statement without its syntax tree, and a plan that needs none.
     pub fn plan(&self, schema: &Schema, text: &str) -> Option<(Statement, Plan)> {
         let (template, bind, types) = without_literals(text)?;
-        let known = self.0.get(&template);
-        let known =
-            known.unwrap_or_else(|| self.0.insert(&template, Arc::new(plan_template(schema, &template))));
+        let known = self.get(schema, &template);
         let Template { statement, plan, lookup } = (*known).as_ref()?;
         let parameters = Parameters { bind: &bind, types: &[] };
         let route = match &plan.route {
@@ -120,6 +121,18 @@ impl Templates {
         let is_lookup = plan.reads && lookup.as_ref() == Some(&types) && !text.contains('\\');
         let lookup = is_lookup.then(|| Arc::new(Lookup { sql: template, types, bind }));
         Some((Statement { text: text.to_owned(), lookup, ..statement.clone() }, plan))
+    }
+
+    /// A text with parameters as a statement without its syntax tree. Only a database with one shard can plan that.
+    pub fn statement(&self, schema: &Schema, text: &str) -> Option<Statement> {
+        let known = self.get(schema, text);
+        let Template { statement, .. } = (*known).as_ref()?;
+        Some(Statement { text: text.to_owned(), ..statement.clone() })
+    }
+
+    fn get(&self, schema: &Schema, template: &str) -> Arc<Option<Template>> {
+        let known = self.0.get(template);
+        known.unwrap_or_else(|| self.0.insert(template, Arc::new(plan_template(schema, template))))
     }
 }
 
@@ -144,6 +157,6 @@ fn plan_template(schema: &Schema, template: &str) -> Option<Template> {
 
 pub fn may_have_template(text: &str) -> bool {
     let start = text.trim_start().get(..6).unwrap_or_default();
-    text.len() <= TEXT_MAX
+    text.len() <= TEMPLATE_TEXT_MAX
         && ["select", "insert", "update", "delete"].iter().any(|word| start.eq_ignore_ascii_case(word))
 }

@@ -61,6 +61,11 @@ impl Context {
         }
     }
 
+    /// Whether the session can reach only one shard.
+    pub(super) fn has_one_shard(&self) -> bool {
+        self.direct.is_some() || self.router.shards.count() == 1
+    }
+
     /// The shard that has the unsharded tables, the sequences and the advisory locks.
     pub(super) fn home(&self) -> u16 {
         self.direct.unwrap_or(0)

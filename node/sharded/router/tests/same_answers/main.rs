@@ -40,6 +40,8 @@ mod nested;
 #[cfg(test)]
 mod objects;
 #[cfg(test)]
+mod one_shard;
+#[cfg(test)]
 mod parts;
 #[cfg(test)]
 mod pool;

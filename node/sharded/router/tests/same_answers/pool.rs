@@ -10,11 +10,16 @@ use crate::fixture::{Cluster, Server, shared};
 use crate::sessions::{TABLE, code, refused, run};
 use crate::{Answer, extended, simple};
 
-const SLOTS: usize = 4;
+pub(crate) const SLOTS: usize = 4;
 const CLIENTS: usize = 10;
 
 const SCHEMA: &str = "INSERT INTO data VALUES (1, '0'), (9, '0');
     CREATE TABLE plain (id serial, x int); CREATE SCHEMA other; CREATE TABLE other.plain (name text);
+    CREATE TABLE numbered (id int GENERATED ALWAYS AS IDENTITY, x int); INSERT INTO numbered (x) VALUES (0);
+    CREATE VIEW shown AS SELECT x FROM numbered; CREATE TABLE ruled (x int);
+    CREATE RULE copy AS ON INSERT TO ruled DO ALSO INSERT INTO numbered (x) VALUES (NEW.x);
+    CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent SELECT generate_series(-400, 400);
+    CREATE TABLE child (id serial REFERENCES parent ON DELETE SET DEFAULT); INSERT INTO child SELECT generate_series(-400, 0);
     GRANT ALL ON ALL TABLES IN SCHEMA public TO PUBLIC";
 const FUNCTIONS: &str =
     "CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END';
@@ -39,6 +44,11 @@ const FREE: &[&str] = &[
     "SELECT public.run('SET geqo_' || 'effort = 1#')",
     "INSERT INTO data VALUES (100@, 'x')",
     "INSERT INTO public.plain (x) VALUES (@) RETURNING id",
+    "INSERT INTO public.shown VALUES (@)",
+    "INSERT INTO public.ruled VALUES (@)",
+    "UPDATE public.numbered SET id = DEFAULT WHERE x = 0",
+    "UPDATE public.numbered SET x = 0 WHERE x = 0",
+    "DELETE FROM public.parent WHERE id = -@",
     "SELECT lastval()",
     "SELECT 1 / 0",
     "SELECT * FROM plain LIMIT 0",
@@ -50,6 +60,7 @@ const FREE: &[&str] = &[
 const BINDING: &[&str] = &[
     "BEGIN",
     "BEGIN; SET LOCAL app.tenant = 'local'",
+    "BEGIN; SELECT set_config('app.tenant', '@', false), set_config('application_name', '@', true)",
     "COMMIT",
     "ROLLBACK",
     "SELECT pg_try_advisory_lock(#)",
@@ -70,9 +81,22 @@ const STATE: &str = "SELECT current_setting('app.built', true), current_setting(
     ARRAY(SELECT name FROM pg_prepared_statements WHERE from_sql ORDER BY 1), \
     ARRAY(SELECT objid::int FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid() ORDER BY 1)";
 
-/// The router's share of the servers' 80 connections leaves it [`SLOTS`].
 async fn tiny_pool() -> Cluster {
-    let cluster = Cluster::with(|settings| settings.routers = 5).await;
+    tiny_pool_of(2).await
+}
+
+/// The router's share of the servers' 80 connections leaves it [`SLOTS`].
+pub(crate) async fn tiny_pool_of(shards: u16) -> Cluster {
+    let servers = (0..shards).map(|_| Server::start()).collect();
+    let cluster = Cluster::over(servers, |settings| {
+        settings.routers = 5;
+        settings.shards = shards;
+        if shards == 1 {
+            settings.tables.clear();
+            settings.reference_tables.clear();
+        }
+    })
+    .await;
     let client = cluster.client().await;
     run(&client, TABLE).await;
     run(&client, SCHEMA).await;
@@ -97,8 +121,8 @@ async fn pair(one: &Server, cluster: &Cluster, number: usize) -> [Client; 2] {
     [connect(one.port(), &options).await.unwrap(), connect(cluster.ports[0], &options).await.unwrap()]
 }
 
-async fn interleave(with_functions: bool) {
-    let (one, cluster) = (Server::start(), tiny_pool().await);
+async fn interleave(shards: u16, with_functions: bool) {
+    let (one, cluster) = (Server::start(), tiny_pool_of(shards).await);
     for server in cluster.shards.iter().chain([&one]) {
         run(&server.superuser().await, "CREATE ROLE reader ROLE app").await;
     }
@@ -130,6 +154,7 @@ async fn interleave(with_functions: bool) {
             }
             57..70 => vec![STATE.to_owned()],
             70..80 => vec!["SELECT current_user::text, '2030-01-01 10:00+00'::timestamptz::text".to_owned()],
+            80..86 => vec!["SELECT lastval()".to_owned()],
             _ => vec![format!("SELECT {SETTINGS} FROM data WHERE id = {}", [1, 9][choice % 2])],
         };
         for sql in statements.iter().filter(|sql| with_functions || !sql.contains("public.run")) {
@@ -153,12 +178,12 @@ async fn interleave(with_functions: bool) {
 
 #[test]
 fn clients_of_a_tiny_pool_see_the_same_as_on_their_own_connections() {
-    shared().block_on(interleave(false));
+    shared().block_on(async { tokio::join!(interleave(1, false), interleave(2, false)) });
 }
 
 #[test]
 fn state_that_functions_leave_stays_with_its_client() {
-    shared().block_on(interleave(true));
+    shared().block_on(async { tokio::join!(interleave(1, true), interleave(2, true)) });
 }
 
 #[test]
@@ -246,6 +271,23 @@ fn clients_that_ask_for_lastval_get_their_own_from_a_full_pool() {
 }
 
 #[test]
+fn a_write_that_uses_a_sequence_indirectly_leaves_its_value_to_no_other_client() {
+    shared().block_on(async {
+        let cluster = tiny_pool_of(1).await;
+        for sql in [
+            "INSERT INTO shown VALUES (1)",
+            "INSERT INTO ruled VALUES (1)",
+            "UPDATE numbered SET id = DEFAULT",
+            "DELETE FROM parent WHERE id = -1",
+        ] {
+            let writer = cluster.client().await;
+            run(&writer, sql).await;
+            assert_eq!(refused(&cluster.client().await, "SELECT lastval()").await, "55000", "{sql}");
+        }
+    });
+}
+
+#[test]
 fn a_new_client_gets_no_connection_from_before_its_role_has_changed() {
     shared().block_on(async {
         let cluster = tiny_pool().await;
@@ -327,12 +369,7 @@ fn a_setting_whose_name_a_function_computes_stays_with_its_client_or_is_refused(
         let policy = "CREATE TABLE notes AS SELECT generate_series(1, 9) AS tenant;
             CREATE POLICY own ON notes USING (coalesce(nullif(current_setting('app.' || 'tenant', true), '')::int = tenant, true));
             ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
-        let whole = Cluster::over(vec![Server::start()], |settings| {
-            (settings.shards, settings.routers) = (1, 5);
-            settings.tables.clear();
-            settings.reference_tables.clear();
-        })
-        .await;
+        let whole = tiny_pool_of(1).await;
         let tenant = whole.client().await;
         run(&tenant, &format!("{setters}; {policy}")).await;
         run(&tenant, "SELECT enter('tenant', 7)").await;

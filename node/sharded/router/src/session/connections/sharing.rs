@@ -1,8 +1,9 @@
 //! Decides when a session returns its connections to the pool.
 //!
-//! After plain reads, it does so at once. Every other statement may have left state behind, so the session keeps its
-//! connections until another one needs them. Then it asks PostgreSQL what is left: settings follow the session, and other
-//! state pins it. The next session resets the connection in any case.
+//! It does so at once after plain reads, and after writes that can neither run code nor use a sequence. Every other
+//! statement may have left state behind, so the session keeps its connections until another one needs them. Then it asks
+//! PostgreSQL what is left: settings follow the session, and other state pins it. The next session resets the connection
+//! in any case.
 //!
 //! State that PostgreSQL does not show in [`HAS_STATE`] is listed in [`Connections::must_stay`].
 
@@ -170,8 +171,6 @@ impl Connections {
         let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
         let is_builtin = |name: &String| only_reads(name) && catalog.schema.only_reads(name);
         let is_known = !is_dynamic && scan.functions.iter().all(is_builtin);
-        leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
-
         let has_identity = |table: &String| {
             catalog
                 .schema
@@ -179,8 +178,14 @@ impl Connections {
                 .get(table)
                 .is_none_or(|shape| shape.columns.iter().any(|column| column.identity))
         };
-        leftovers.has_effects |=
+        let has_effects =
             plan.effects != Effects::default() || scan.inserts.iter().any(|(table, _)| has_identity(table));
+        if is_known && !has_effects && is_plain_write(statement, catalog) {
+            return;
+        }
+
+        leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+        leftovers.has_effects |= has_effects;
         if is_dynamic {
             leftovers.add_names(&statement.text);
         }
@@ -323,6 +328,17 @@ impl Connections {
         };
         self.login = Sha256::digest(format!("{:?}", (user, &self.context.credentials.options, facts))).into();
     }
+}
+
+/// Whether the plan of a write shows all that it does. It would not show a sequence that is used through a view, a rule,
+/// a foreign key, or `SET id = DEFAULT` for an identity column.
+fn is_plain_write(statement: &Statement, catalog: &Catalog) -> bool {
+    let scan = &statement.scan;
+    scan.writes
+        && scan.temporary.is_none()
+        && !scan.says_default
+        && !catalog.has_code()
+        && scan.targets.iter().all(|table| catalog.changes_only_itself(table))
 }
 
 /// The server's limit of connections, all that is checked at this login, and its [`Defaults`].

@@ -55,7 +55,7 @@ impl Session {
             self.record_sample(&call.prepared, &call.bind);
         }
         if self.context.router.shards.count() == 1 {
-            self.transaction.follow_definitions().await;
+            self.transaction.follow_definitions(None).await;
         }
         self.client.complete(&tag);
         if let Some(Call { prepared, bind, .. }) = calls.pop() {

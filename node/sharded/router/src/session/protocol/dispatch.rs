@@ -140,7 +140,7 @@ impl Session {
         self.may_lack_extensions |= statement.concerns_extensions();
         self.record_sample(prepared, bind);
         if shards == 1 {
-            self.transaction.follow_definitions().await;
+            self.transaction.follow_definitions(Some(statement)).await;
         }
         self.transaction.end_statement(&mut self.client).await?;
         Ok(tag)

@@ -144,7 +144,12 @@ impl Session {
             self.statements.remove("");
         }
 
-        let mut statements = self.requester().read(text).await?;
+        // Several executions may form a batch, which needs the syntax tree.
+        let mut statements = if name.is_empty() && group.executions == 1 {
+            self.requester().read_unnamed(text).await?
+        } else {
+            self.requester().read(text).await?
+        };
         if statements.len() > 1 {
             let why = "cannot insert multiple commands into a prepared statement";
             return Err(SqlError::new(SqlState::SYNTAX_ERROR, why).into());

@@ -68,6 +68,13 @@ impl Session {
                 .hint("Connect again. No statement was interrupted."));
         }
 
+        // Several shards cannot plan a statement from a template.
+        if let Some(unnamed) = self.statements.get_mut("")
+            && let Some(parsed) = unnamed.with_syntax_tree()?
+        {
+            *unnamed = parsed;
+        }
+
         self.context = Arc::new(self.context.on(router));
         self.transaction.move_to(self.context.clone());
         Ok(())

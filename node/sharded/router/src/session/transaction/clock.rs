@@ -30,17 +30,14 @@ impl Transaction {
     pub(crate) async fn start_clock(&mut self) -> Result<()> {
         self.open.iter_mut().for_each(|open| open.untimed_since = None);
         let connection = self.any_participant().await?;
-        // Sends a BEGIN that is still queued.
-        self.connections.get(connection)?.query("").await?;
+        self.connections.get(connection)?.send_begin().await?;
         self.open.iter_mut().for_each(|open| open.begun_on = Some(connection));
         Ok(())
     }
 
     /// A session that has only one shard need not wait for its first statement.
     pub(super) async fn start_only_clock(&mut self) -> Result<()> {
-        if self.clock_due().is_some()
-            && (self.context.direct.is_some() || self.context.router.shards.count() == 1)
-        {
+        if self.clock_due().is_some() && self.context.has_one_shard() {
             Box::pin(self.start_clock()).await?;
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quartet_plan::Statement;
 use quartet_plan::catalog::{Catalog, Oids, Placements};
 
 use super::Transaction;
@@ -17,6 +18,9 @@ use crate::shards::connection::Result;
 pub(super) struct Definitions {
     /// `None` if the only shard has run DDL since it was read.
     pub(super) catalog: Option<Arc<Catalog>>,
+    /// In the place of a missing `catalog`: the last one, while all DDL since [avoids](Statement::avoids_session_code) code
+    /// that concerns the session.
+    outdated: Option<Arc<Catalog>>,
     /// The last snapshot of each shard, if the transaction has read any.
     shards: Vec<Arc<Bookmarked>>,
 }
@@ -78,20 +82,34 @@ impl Transaction {
         let catalog = Arc::new(after);
         if let Some(open) = &mut self.open {
             let shards = readings.into_iter().map(|reading| reading.whole).collect();
-            open.definitions = Some(Definitions { catalog: Some(catalog.clone()), shards });
+            open.definitions = Some(Definitions { catalog: Some(catalog.clone()), outdated: None, shards });
         }
         catalog
     }
 
-    /// With one shard, after a statement: any code may have run DDL.
-    pub(crate) async fn follow_definitions(&mut self) {
+    /// With one shard, after a statement or a batch: any code may have run DDL.
+    pub(crate) async fn follow_definitions(&mut self, statement: Option<&Statement>) {
         if self.is_single_statement() || !self.take_defined() {
             return;
         }
-        match self.open.as_mut().filter(|open| !open.participants.is_empty()) {
-            Some(open) => open.definitions.get_or_insert_default().catalog = None,
-            None => Box::pin(self.context.router.catalogs.finish_change(&self.context.database)).await,
-        }
+        let catalogs = &self.context.router.catalogs;
+        let Some(open) = self.open.as_mut().filter(|open| !open.participants.is_empty()) else {
+            return Box::pin(catalogs.finish_change(&self.context.database)).await;
+        };
+
+        let last = match &mut open.definitions {
+            Some(definitions) => definitions.catalog.take().or(definitions.outdated.take()),
+            None => catalogs.cached(&self.context.database),
+        };
+        let still_applies =
+            |last: &Arc<Catalog>| statement.is_some_and(|ddl| ddl.avoids_session_code(&last.schema));
+        open.definitions.get_or_insert_default().outdated = last.filter(still_applies);
+    }
+
+    /// With one shard: whether a command is known to leave the session as it is, without reading the catalog again.
+    pub(crate) fn needs_no_catalog_for(&self, command: &Statement) -> bool {
+        let outdated = self.definitions().and_then(|definitions| definitions.outdated.as_ref());
+        outdated.is_some_and(|catalog| command.avoids_session_code(&catalog.schema))
     }
 
     /// A connection discards its plans when this number changes. From its first DDL on, a transaction has its own, so it

@@ -192,7 +192,14 @@ impl Transaction {
         {
             let (instance, settings) = self.connections.with_settings(*connection)?;
             check_parameters(&instance.parameters)?;
-            if !transaction.is_single_statement() {
+            if transaction.is_single_statement() {
+                continue;
+            }
+
+            // If no other shard can join, the values are needed only when the transaction has ended.
+            if self.context.has_one_shard() && !Timers::may_change(&transaction.changes, settings.values()) {
+                client.report(&instance.parameters);
+            } else {
                 let values = settings.read(instance, &transaction.changes).await?;
                 changed.extend(values.into_iter().filter(|(name, value)| before.get(name) != Some(value)));
             }

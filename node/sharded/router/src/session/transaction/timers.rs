@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use quartet_client::database::ROUTER_CHECK_INTERVAL;
+use quartet_plan::Effects;
 
 use super::Transaction;
-use crate::session::connections::settings::IDLE_SESSION;
+use crate::session::connections::settings::{Changes, IDLE_SESSION};
 use crate::shards::connection::{Result, ServerConnection};
 use crate::shards::pool::SettingValues as Values;
 
@@ -31,6 +32,12 @@ pub(crate) struct Timers {
 impl Timers {
     pub(super) fn has_setting(name: &str) -> bool {
         SETTINGS.contains(&name)
+    }
+
+    /// Whether reading back the settings after these changes could find another timer. `of_session`: those that are always read.
+    pub(super) fn may_change(changes: &Changes, of_session: &Values) -> bool {
+        changes.effects.has_any(Effects::DYNAMIC)
+            || SETTINGS.iter().any(|name| changes.has(name) || of_session.contains_key(*name))
     }
 
     /// It takes no snapshot.

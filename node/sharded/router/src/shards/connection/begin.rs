@@ -23,6 +23,14 @@ impl ServerConnection {
         Ok(())
     }
 
+    /// Starts the transaction now, if its BEGIN still waits for the first request.
+    pub(crate) async fn send_begin(&mut self) -> Result<(), QueryError> {
+        if self.begin.is_some() {
+            self.query("").await?;
+        }
+        Ok(())
+    }
+
     /// Before anything is sent.
     pub(super) async fn confirm_sent_begin(&mut self) -> io::Result<()> {
         if self.begin == Some(Begin::Sent) && !self.broken {

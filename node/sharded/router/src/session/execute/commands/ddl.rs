@@ -48,7 +48,9 @@ impl Executor<'_> {
         }
 
         self.requester.transaction.connections.settings.note_change();
-        if statement.is_passive() && !self.requester.may_use_temporary(statement) {
+        let needs_no_plan =
+            statement.is_passive() || self.requester.transaction.needs_no_catalog_for(statement);
+        if needs_no_plan && !self.requester.may_use_temporary(statement) {
             return self.run_at_home(execution.of_command()).await;
         }
         let tag = self.route(execution.of_command()).await?;

@@ -110,11 +110,13 @@ impl Prepared {
 
     /// The same statement in a form that can be planned again. `None` if it has that form.
     pub(crate) fn with_syntax_tree(&self) -> Result<Option<Arc<Self>>, SqlError> {
-        let Some(Statement { text, .. }) = self.statement.as_ref().filter(|_| self.is_from_template) else {
+        let Some(Statement { text, .. }) = self.statement.as_ref().filter(|known| !known.has_tree()) else {
             return Ok(None);
         };
         let statement = Statement { text: text.clone(), ..plan::read_one(text)? };
-        Ok(Some(Self::new(Some(statement), Vec::new(), false)))
+        let parsed = Self::new(Some(statement), self.types.clone(), false);
+        parsed.described().clone_from(&self.described());
+        Ok(Some(parsed))
     }
 }
 
@@ -156,6 +158,20 @@ impl Requester<'_> {
             is_from_template: true,
             ..Prepared::default()
         }))
+    }
+
+    /// Like [`Self::read`], for an unnamed statement. ORMs send the same text with parameters for each execution, so with one
+    /// shard it is taken from its template.
+    pub(crate) async fn read_unnamed(&mut self, text: &str) -> Result<Vec<Statement>> {
+        if self.context.router.shards.count() == 1
+            && text.contains("$1")
+            && plan::may_have_template(text)
+            && let Some(catalog) = self.context.router.catalogs.cached(&self.context.database)
+            && let Some(statement) = catalog.templates.statement(&catalog.schema, text)
+        {
+            return Ok(vec![statement]);
+        }
+        self.read(text).await
     }
 
     /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.

@@ -75,7 +75,7 @@ impl<'a> Executor<'a> {
     /// Runs the statement, and plans it again if its catalog turns out to be outdated.
     async fn run_with_current_catalog(&mut self, execution: Execution<'_>) -> Result<String> {
         // With one shard, each plan has the same route.
-        if self.requester.context.direct.is_some() || self.requester.context.router.shards.count() == 1 {
+        if self.requester.context.has_one_shard() {
             return self.run_once(execution).await;
         }
 
