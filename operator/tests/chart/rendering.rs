@@ -234,18 +234,18 @@ fn replicas_prefer_different_hosts_and_one_stays_available() {
 fn each_version_has_its_image_unless_the_users_own_has_them_all() {
     let (old, new) = (r#"image.postgres.tag="old""#, r#"image.postgres.tag="new""#);
     for (values, of, image) in [
-        (&[][..], "POSTGRES_17", "quartet-postgres-17:0.7.0"),
+        (&[][..], "POSTGRES_17", "quartet-postgres-17:0.8.0"),
         (&["image.postgres18=null", r#"image.tag="new""#], "POSTGRES_18", "quartet-postgres-18:new"),
         (
             &[r#"image.postgres.repository="a/quartet-postgres""#],
             "POSTGRES_17",
-            "a/quartet-postgres-17:0.7.0",
+            "a/quartet-postgres-17:0.8.0",
         ),
-        (&[r#"image.postgres.repository="own""#], "POSTGRES_17", "own:0.7.0"),
+        (&[r#"image.postgres.repository="own""#], "POSTGRES_17", "own:0.8.0"),
         (&[old], "POSTGRES_17", "quartet-postgres:old"),
         (&[new, r#"image.operator.tag="new""#], "POSTGRES_17", "quartet-postgres-17:new"),
         (&[old, r#"image.postgres17.tag="new""#], "POSTGRES_17", "quartet-postgres-17:new"),
-        (&[r#"image.mariadb.repository="own""#], "MARIADB_11_8", "quartet-mariadb-11.8:0.7.0"),
+        (&[r#"image.mariadb.repository="own""#], "MARIADB_11_8", "quartet-mariadb-11.8:0.8.0"),
     ] {
         let container = operator(&render(values));
         assert_eq!(env(&container, &format!("QUARTET_{of}_IMAGE")).unwrap(), image, "{values:?}");
@@ -260,7 +260,7 @@ fn images_are_configurable_and_default_to_the_charts_version() {
         let own = own.map(|name| env(&container, &name).unwrap().to_owned());
         [container.image.unwrap()].into_iter().chain(own).collect::<Vec<_>>()
     };
-    let default = ["operator", "node", "mariadb", "haproxy"].map(|of| format!("quartet-{of}:0.7.0"));
+    let default = ["operator", "node", "mariadb", "haproxy"].map(|of| format!("quartet-{of}:0.8.0"));
     assert_eq!(images(&render(&[])), default);
     assert_eq!(
         images(&render(&[r#"image.tag="all""#, r#"image.node.tag="own""#])),
@@ -271,10 +271,10 @@ fn images_are_configurable_and_default_to_the_charts_version() {
     assert_eq!(
         images(&render(&[registry, own[0], own[1], r#"image.mariadb.repository="other.example/m""#])),
         [
-            "mirror.example:5000/q/quartet-operator:0.7.0",
-            "localhost/n:0.7.0",
-            "other.example/m:0.7.0",
-            "mirror.example:5000/q/team/h:0.7.0"
+            "mirror.example:5000/q/quartet-operator:0.8.0",
+            "localhost/n:0.8.0",
+            "other.example/m:0.8.0",
+            "mirror.example:5000/q/team/h:0.8.0"
         ]
     );
     let refusal = try_render(&[r#"image.registry="https://mirror.example""#]).err().unwrap();
