@@ -2,10 +2,10 @@
 //! or defaults that use a sequence. Shard 0 computes the rows, and then each shard inserts its own.
 
 use pg_query::protobuf::a_const::Val;
-use pg_query::protobuf::{self, InsertStmt, OverridingKind, ResTarget, SelectStmt};
+use pg_query::protobuf::{self, AConst, InsertStmt, OverridingKind, ResTarget, SelectStmt};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
-use quartet_pgwire::SqlError;
+use quartet_pgwire::{SqlError, Type};
 
 use crate::build::transfer::{Carrier, Stored, weighted};
 use crate::parse::expression::{is_now, is_random, is_standard, multi_shard_error};
@@ -13,6 +13,7 @@ use crate::parse::node::{expands, values};
 use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::{Location, Schema, Table};
+use crate::schema::placement::KeyType;
 use crate::schema::shape::{Column, Shape};
 
 pub struct Evaluation<'a> {
@@ -146,17 +147,12 @@ impl<'a> Evaluation<'a> {
     /// A FROM clause with the given values in the columns `c0`, `c1` and so on.
     fn from(&self, given: &[&Column]) -> Result<String, SqlError> {
         let Some(source) = self.source() else { return Ok(String::new()) };
-        let cell = |(value, column): (&Node, &&Column)| match &value.node {
-            Some(NodeEnum::SetToDefault(_)) => Ok(column.default_sql()),
-            Some(NodeEnum::ParamRef(parameter)) => Ok(column.cast_sql(&format!("${}", parameter.number))),
-            _ => Ok(column.cast_sql(&sql(value)?)),
+        let row = |(at, row): (usize, &&[Node])| {
+            let cells = row.iter().zip(given).map(|(value, column)| cell(value, column, at == 0));
+            Ok(cells.collect::<Result<Vec<_>, SqlError>>()?.join(", "))
         };
-        // As in INSERT, each value gets the type of its column.
-        let row = |row: &&[Node]| {
-            Ok(row.iter().zip(given).map(cell).collect::<Result<Vec<_>, SqlError>>()?.join(", "))
-        };
-        let rows =
-            values(self.statement).map(|rows| rows.iter().map(row).collect::<Result<Vec<_>, SqlError>>());
+        let rows = values(self.statement)
+            .map(|rows| rows.iter().enumerate().map(row).collect::<Result<Vec<_>, SqlError>>());
         let source = match rows.transpose()?.as_deref() {
             // A single row may call a function that returns a set.
             Some([only]) => format!("SELECT {only}"),
@@ -201,6 +197,28 @@ impl<'a> Evaluation<'a> {
             return Err(multi_shard_error("a subquery, sequence or lock in ON CONFLICT or RETURNING"));
         }
         Ok(sql)
+    }
+}
+
+/// One value of VALUES. As in INSERT, it gets the type of its column.
+fn cell(value: &Node, column: &Column, is_in_first_row: bool) -> Result<String, SqlError> {
+    match &value.node {
+        Some(NodeEnum::SetToDefault(_)) => Ok(column.default_sql()),
+        Some(NodeEnum::ParamRef(parameter)) => Ok(column.cast_sql(&format!("${}", parameter.number))),
+        Some(NodeEnum::AConst(constant)) if !is_in_first_row && takes_type_of_first_row(constant, column) => {
+            sql(value)
+        }
+        _ => Ok(column.cast_sql(&sql(value)?)),
+    }
+}
+
+/// Whether PostgreSQL reads a constant in a later row as it would with a cast. Thousands of casts take long to parse.
+fn takes_type_of_first_row(constant: &AConst, column: &Column) -> bool {
+    match constant.val {
+        // The fields of an interval decide how it is read, and other rows do not pass them on.
+        None | Some(Val::Sval(_)) => Type::from_oid(column.oid).is_some_and(|known| known != Type::INTERVAL),
+        Some(Val::Ival(_)) => KeyType::of_oid(column.oid) == Some(KeyType::Integer),
+        Some(_) => false,
     }
 }
 
