@@ -13,8 +13,10 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, NoTls};
 
 use super::servers::{Database, Layout, Pooling, start_pgbouncer};
-use super::workloads::{self, Step, Workload};
-use super::{CREATE_DATA, PROGRAMS, ROUNDS, START_DEADLINE, System, in_folder, median, processor, settings};
+use super::workloads::{self, SCRIPT_RUNS, Step, Workload};
+use super::{
+    CREATE_DATA, PROGRAMS, ROUNDS, START_DEADLINE, System, in_folder, median, processor, settings, write,
+};
 use crate::bench::rates::rounded;
 use crate::command::Command;
 use crate::machine::{packages, rust};
@@ -24,13 +26,14 @@ use crate::wait::until;
 
 /// A workload is repeated for this long, because the kernel counts CPU time in steps of 10 ms.
 const ROUND: Duration = Duration::from_secs(1);
+const DUMP: &str = "dump.sql";
 const DROP_DUMPED: &str = "DROP SCHEMA IF EXISTS dumped CASCADE";
 
 struct Side<'a> {
     system: System<'a>,
     /// With their children, these are all its servers.
     processes: Vec<&'a Process>,
-    dump: &'a Path,
+    folder: &'a Path,
 }
 
 /// The cost of one run of a workload.
@@ -60,12 +63,11 @@ async fn measure(node: &Path, folder: &Path, wanted: &[Workload], progress: &Pro
     let whole = start("whole", 1)?;
     let sharded = start("sharded", 2)?;
 
-    let dump = &folder.join("dump.sql");
     let peer = System { name: "PgBouncer", port, tables: "plain", proxy: Some(&pgbouncer), ca: None };
     let sides = [
-        Side { system: peer, processes: vec![&server.process, &pgbouncer], dump },
-        Side::router("one shard", &whole, dump),
-        Side::router("two shards", &sharded, dump),
+        Side { system: peer, processes: vec![&server.process, &pgbouncer], folder },
+        Side::router("one shard", &whole, folder),
+        Side::router("two shards", &sharded, folder),
     ];
     for Side { system, .. } in &sides {
         until("all shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;
@@ -74,7 +76,7 @@ async fn measure(node: &Path, folder: &Path, wanted: &[Workload], progress: &Pro
         }
         system.sql("VACUUM ANALYZE").await?;
     }
-    write_dump(&System { port: server.port, ..sides[0].system }, dump).await?;
+    write_dump(&System { port: server.port, ..sides[0].system }, &folder.join(DUMP)).await?;
 
     let mut result = json!({});
     for workload in wanted {
@@ -115,10 +117,10 @@ async fn compare(sides: &[Side<'_>], workload: &Workload) -> Result<Value> {
 }
 
 impl<'a> Side<'a> {
-    fn router(name: &'static str, database: &'a Database, dump: &'a Path) -> Self {
+    fn router(name: &'static str, database: &'a Database, folder: &'a Path) -> Self {
         let mut processes = vec![&database.router.process];
         processes.extend(database.managers.iter().map(|manager| &manager.process));
-        Self { system: System::router(name, database), processes, dump }
+        Self { system: System::router(name, database), processes, folder }
     }
 
     async fn round(&self, workload: &Workload) -> Result<Cost> {
@@ -166,16 +168,23 @@ impl<'a> Side<'a> {
                 Step::WithKeys(sql, keys) => {
                     client.query_typed(sql, &[(keys, Type::INT4_ARRAY)]).await?;
                 }
+                Step::Script(script) => self.pgbench(script).await?,
                 Step::Restore => self.restore().await?,
             }
         }
         Ok(())
     }
 
+    async fn pgbench(&self, script: &str) -> Result<()> {
+        let pgbench = Command::new("pgbench").args(["-n", "-M", "extended", "-t", SCRIPT_RUNS, "-f"]);
+        pgbench.arg(write(self.folder, "script", script)?).arg(self.system.uri()).text().await?;
+        Ok(())
+    }
+
     async fn restore(&self) -> Result<()> {
         // The dump changes settings of its session, which PgBouncer would pass on to later clients.
         let psql = Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", &self.system.uri(), "-f"]);
-        psql.arg(self.dump).args(["-c", "RESET ALL"]).deadline(START_DEADLINE).text().await?;
+        psql.arg(self.folder.join(DUMP)).args(["-c", "RESET ALL"]).deadline(START_DEADLINE).text().await?;
         Ok(())
     }
 }

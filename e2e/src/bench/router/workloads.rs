@@ -11,12 +11,16 @@ const ACCOUNTS: usize = 100_000;
 const SMALL_TABLES: usize = 200;
 const WIDE_COLUMNS: usize = 100;
 const DUMPED_TABLES: usize = 100;
+pub(super) const SCRIPT_RUNS: &str = "500";
 
 pub(super) enum Step {
     /// One message of the simple protocol.
     Text(String),
     /// An unnamed statement of the extended protocol, with an array of integers as its parameter.
     WithKeys(String, Vec<i32>),
+    /// `pgbench` sends this script [`SCRIPT_RUNS`] times, as unnamed statements with parameters. Unlike the client of the
+    /// other steps, and like most drivers, it does not ask for a description of the statement.
+    Script(String),
     /// `psql` runs the output of `pg_dump` for [`dumped_schema`]. It cannot run twice.
     Restore,
 }
@@ -46,7 +50,7 @@ pub(super) fn all() -> Vec<Workload> {
         Workload::of_texts("foreign_keys", foreign_keys()),
         Workload::of_texts("disable_triggers", [for_triggers("DISABLE"), for_triggers("ENABLE")]),
         Workload::of_texts("serial_insert", [serial_insert(1000)]),
-        Workload::new("wide_join", vec![Step::WithKeys(wide_join(), vec![1])]),
+        Workload::new("wide_join", vec![Step::Script(wide_join())]),
         Workload::of_texts("long_in_list", [in_list(1000)]),
         Workload { connections: 500, ..Workload::of_texts("writers_in_turn", updates) },
         Workload::of_texts("set_config", WITH_TENANT),
@@ -124,7 +128,9 @@ fn wide_join() -> String {
     let of_table =
         |table| repeated(0..WIDE_COLUMNS, ", ", |number| format!("{table}.\"attribute_{number}\""));
     let columns = ["a", "b", "c"].map(of_table).join(", ");
-    format!("SELECT {columns} FROM wide a JOIN wide b USING (id) JOIN wide c USING (id) WHERE id = ANY ($1)")
+    format!(
+        "\\set id 1\nSELECT {columns} FROM wide a JOIN wide b USING (id) JOIN wide c USING (id) WHERE id = :id"
+    )
 }
 
 fn in_list(count: usize) -> String {
