@@ -180,7 +180,7 @@ impl Connections {
         };
         let has_effects =
             plan.effects != Effects::default() || scan.inserts.iter().any(|(table, _)| has_identity(table));
-        if is_known && !has_effects && is_plain_write(statement, catalog) {
+        if leftovers.is_empty() && is_known && !has_effects && is_plain_write(statement, catalog) {
             return;
         }
 
