@@ -13,7 +13,6 @@ use crate::parse::node::{expands, values};
 use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::{Location, Schema, Table};
-use crate::schema::placement::KeyType;
 use crate::schema::shape::{Column, Shape};
 
 pub struct Evaluation<'a> {
@@ -217,7 +216,7 @@ fn takes_type_of_first_row(constant: &AConst, column: &Column) -> bool {
     match constant.val {
         // The fields of an interval decide how it is read, and other rows do not pass them on.
         None | Some(Val::Sval(_)) => Type::from_oid(column.oid).is_some_and(|known| known != Type::INTERVAL),
-        Some(Val::Ival(_)) => KeyType::of_oid(column.oid) == Some(KeyType::Integer),
+        Some(Val::Ival(_)) => [Type::INT4.oid(), Type::INT8.oid()].contains(&column.oid),
         Some(_) => false,
     }
 }

@@ -56,8 +56,8 @@ pub struct Catalog {
     pub timed: bool,
     /// The OIDs of each shard. They are read when they are first needed.
     pub oids: Arc<[OnceLock<Arc<Oids>>]>,
-    /// Names of the relations whose change can change another one, such as views. They are found when they are first needed.
-    forwarding: OnceLock<HashSet<String>>,
+    /// See [`Self::may_hide_sequence`]. They are found when they are first needed.
+    hiding_sequences: OnceLock<HashSet<String>>,
 }
 
 impl Catalog {
@@ -147,7 +147,7 @@ impl Catalog {
             settings,
             timed,
             oids,
-            forwarding: OnceLock::new(),
+            hiding_sequences: OnceLock::new(),
         }
     }
 
@@ -193,10 +193,10 @@ impl Catalog {
         !self.schema.functions.is_empty()
     }
 
-    /// Whether a change of this relation changes no other one, unless a trigger does that.
-    pub fn changes_only_itself(&self, name: &str) -> bool {
-        let forwarding = self.forwarding.get_or_init(|| forwarding(&self.snapshot));
-        self.schema.relations.contains_key(name) && !forwarding.contains(name)
+    /// Whether a change of this relation may use a sequence, although it has no such effects.
+    pub fn may_hide_sequence(&self, name: &str) -> bool {
+        let hiding = self.hiding_sequences.get_or_init(|| hiding_sequences(&self.snapshot));
+        hiding.contains(name) || !self.schema.relations.contains_key(name)
     }
 
     /// OIDs of the sharded tables on shard 0.
@@ -260,11 +260,13 @@ pub fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSet<u32> 
     }
 }
 
-/// Views, tables with rules that name other relations, parents, and the targets of foreign keys that cascade.
-fn forwarding(snapshot: &Snapshot) -> HashSet<String> {
+/// Tables with an identity column, and relations whose change can change another one: views, tables with rules, parents,
+/// and the targets of foreign keys that cascade.
+fn hiding_sequences(snapshot: &Snapshot) -> HashSet<String> {
     let mut names = HashSet::new();
     for relation in &snapshot.relations {
-        if !relation.table || relation.uses.iter().any(|used| !used.function) {
+        let has_identity = relation.columns.iter().any(|column| column.identity);
+        if has_identity || !relation.table || relation.uses.iter().any(|used| !used.function) {
             names.insert(relation.name.clone());
         }
 

@@ -26,6 +26,8 @@ const PARSED_GENERATION_BYTES: usize = 64 << 10;
 /// Longer texts get no template. The limits are higher, because a template keeps no tree.
 const TEMPLATE_TEXT_MAX: usize = 64 << 10;
 const TEMPLATE_GENERATION_BYTES: usize = 512 << 10;
+/// Limits the memory for short texts, whose values are much larger than they are.
+const GENERATION_VALUES_MAX: usize = 1024;
 
 /// Values by their texts. One that is not used for two generations is dropped. A generation has `BYTES` of texts.
 #[derive(Debug)]
@@ -57,7 +59,7 @@ impl<T, const BYTES: usize> Recent<T, BYTES> {
 
     pub(crate) fn insert(&self, text: &str, value: Arc<T>) -> Arc<T> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.new_bytes > BYTES {
+        if all.new_bytes > BYTES || all.new.len() >= GENERATION_VALUES_MAX {
             (all.old, all.new_bytes) = (std::mem::take(&mut all.new), 0);
         }
         all.new_bytes += text.len();

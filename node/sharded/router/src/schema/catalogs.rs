@@ -95,6 +95,11 @@ impl Catalogs {
         self.known().catalogs.get(database).cloned()
     }
 
+    /// A number that increases whenever the router hears of DDL, in any database.
+    pub(crate) fn changes(&self) -> u64 {
+        self.known().changes
+    }
+
     pub(crate) fn forget(&self, database: &str) {
         let mut known = self.known_mut();
         known.catalogs.remove(database);

@@ -4,10 +4,11 @@ use quartet_test_support::sized;
 use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
+use crate::fetching::lines;
 use crate::fixture::{Cluster, Server, shared};
 use crate::nested::seeded;
 use crate::pool::{SLOTS, tiny_pool_of};
-use crate::sessions::run;
+use crate::sessions::{refused, run};
 use crate::{Answer, Raw, error, simple};
 
 /// `note` changes a setting whose name only its body has.
@@ -85,6 +86,53 @@ fn settings_that_generated_migrations_change_follow_their_session() {
                 run(client, UNDO).await;
             }
         }
+    });
+}
+
+#[test]
+fn a_migration_knows_the_functions_that_others_commit_meanwhile() {
+    shared().block_on(async {
+        let cluster = tiny_pool_of(1).await;
+        let client = cluster.client().await;
+        run(&client, "TABLE data").await;
+        run(&client, "BEGIN; CREATE TABLE other_first ()").await;
+        run(&cluster.client().await, MIGRATED).await;
+        run(&client, "ALTER TABLE first ADD added int DEFAULT note(7); COMMIT").await;
+
+        use_whole_pool(&cluster).await;
+        assert_eq!(lines(&client, SETTINGS).await, ["7"]);
+    });
+}
+
+#[test]
+fn a_write_that_has_waited_for_a_new_trigger_leaves_nothing_to_other_clients() {
+    const TRIGGER: &str = "CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN SET work_mem = 77; RETURN NULL; END';
+        CREATE TRIGGER mark AFTER UPDATE ON data EXECUTE FUNCTION mark()";
+
+    shared().block_on(async {
+        let cluster = tiny_pool_of(1).await;
+        let migration = cluster.client().await;
+        let writer = cluster.client().await;
+        run(&migration, &format!("BEGIN; {TRIGGER}")).await;
+        tokio::join!(run(&writer, "UPDATE data SET value = 'a'"), async {
+            cluster.shards[0].until("EXISTS (SELECT FROM pg_locks WHERE NOT granted)").await;
+            run(&migration, "COMMIT").await;
+        });
+
+        let other = cluster.client().await;
+        assert_eq!(lines(&other, "SELECT current_setting('work_mem')").await, ["4MB"]);
+    });
+}
+
+#[test]
+fn too_many_settings_fail_their_statement_before_the_commit() {
+    shared().block_on(async {
+        let cluster = tiny_pool_of(1).await;
+        let client = cluster.client().await;
+        let calls: Vec<_> =
+            (0..1000).map(|number| format!("set_config('app.name{number}', 'a', true)")).collect();
+        run(&client, "BEGIN").await;
+        assert_eq!(refused(&client, &format!("SELECT {}", calls.join(", "))).await, "53400");
     });
 }
 

@@ -18,6 +18,7 @@ const SCHEMA: &str = "INSERT INTO data VALUES (1, '0'), (9, '0');
     CREATE TABLE numbered (id int GENERATED ALWAYS AS IDENTITY, x int); INSERT INTO numbered (x) VALUES (0);
     CREATE VIEW shown AS SELECT x FROM numbered; CREATE TABLE ruled (x int);
     CREATE RULE copy AS ON INSERT TO ruled DO ALSO INSERT INTO numbered (x) VALUES (NEW.x);
+    CREATE RULE keep AS ON DELETE TO numbered DO INSTEAD INSERT INTO numbered (x) VALUES (1);
     CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent SELECT generate_series(-400, 400);
     CREATE TABLE child (id serial REFERENCES parent ON DELETE SET DEFAULT); INSERT INTO child SELECT generate_series(-400, 0);
     GRANT ALL ON ALL TABLES IN SCHEMA public TO PUBLIC";
@@ -47,7 +48,7 @@ const FREE: &[&str] = &[
     "INSERT INTO public.shown VALUES (@)",
     "INSERT INTO public.ruled VALUES (@)",
     "UPDATE public.numbered SET id = DEFAULT WHERE x = 0",
-    "UPDATE public.numbered SET x = 0 WHERE x = 0",
+    "UPDATE data SET value = '@' WHERE id = 2",
     "DELETE FROM public.parent WHERE id = -@",
     "SELECT lastval()",
     "SELECT 1 / 0",
@@ -278,6 +279,7 @@ fn a_write_that_uses_a_sequence_indirectly_leaves_its_value_to_no_other_client()
             "INSERT INTO shown VALUES (1)",
             "INSERT INTO ruled VALUES (1)",
             "UPDATE numbered SET id = DEFAULT",
+            "DELETE FROM numbered",
             "DELETE FROM parent WHERE id = -1",
         ] {
             let writer = cluster.client().await;

@@ -24,8 +24,12 @@ impl Connections {
         let mut pooled = self.context.router.pool.take(target, &self.login, self.settings.values())?;
         pooled.instance.interrupts = self.context.handle.interrupts.clone();
 
-        if !pooled.is_clean || pooled.settings != *self.settings.values() {
-            let catalog = self.context.router.catalogs.cached(&self.context.database);
+        // A statement that has waited for DDL may have run code that its plan did not know.
+        let catalog = self.context.router.catalogs.cached(&self.context.database);
+        let fingerprint = catalog.as_ref().map(|catalog| catalog.snapshot.fingerprint);
+        let has_same_catalog = fingerprint.is_some() && pooled.reset_with == fingerprint;
+
+        if !pooled.is_clean || !has_same_catalog || pooled.settings != *self.settings.values() {
             if catalog.as_ref().is_some_and(|catalog| catalog.snapshot.keeps_results) {
                 return None;
             }
@@ -36,6 +40,7 @@ impl Connections {
                 .join("; ");
             pooled.instance.query(&sql).await.ok()?;
             pooled.instance.notices.clear();
+            pooled.reset_with = fingerprint;
         }
 
         pooled.instance.settings = self.settings.version();
@@ -64,7 +69,16 @@ impl Connections {
         instance.interrupts = self.context.handle.interrupts.clone();
         instance.reporter = Some(self.context.router.reporter.clone());
         let settings = self.settings.values().clone();
-        Ok(Box::new(Pooled { instance, login: self.login, settings, is_clean: false, _open: open }))
+        let catalog = self.context.router.catalogs.cached(&self.context.database);
+        let reset_with = catalog.map(|catalog| catalog.snapshot.fingerprint);
+        Ok(Box::new(Pooled {
+            instance,
+            login: self.login,
+            settings,
+            is_clean: false,
+            reset_with,
+            _open: open,
+        }))
     }
 }
 

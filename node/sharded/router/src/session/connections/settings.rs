@@ -126,6 +126,11 @@ impl SessionSettings {
         Ok(())
     }
 
+    /// Whether [`Self::read`] could fail for the number of settings.
+    pub(crate) fn may_be_too_many(&self, changes: &Changes) -> bool {
+        USUAL.split_whitespace().count() + self.values.len() + changes.names.len() > NAMES_MAX
+    }
+
     /// The values on this connection of the usual settings, the session's, and those in `changes`.
     pub(crate) async fn read(&self, instance: &mut ServerConnection, changes: &Changes) -> Result<Values> {
         let names = USUAL

@@ -330,15 +330,13 @@ impl Connections {
     }
 }
 
-/// Whether the plan of a write shows all that it does. It would not show a sequence that is used through a view, a rule,
-/// a foreign key, or `SET id = DEFAULT` for an identity column.
+/// Whether it is a write whose plan shows all that it does.
 fn is_plain_write(statement: &Statement, catalog: &Catalog) -> bool {
     let scan = &statement.scan;
     scan.writes
         && scan.temporary.is_none()
-        && !scan.says_default
         && !catalog.has_code()
-        && scan.targets.iter().all(|table| catalog.changes_only_itself(table))
+        && !scan.targets.iter().any(|table| catalog.may_hide_sequence(table))
 }
 
 /// The server's limit of connections, all that is checked at this login, and its [`Defaults`].

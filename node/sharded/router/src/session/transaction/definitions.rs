@@ -21,6 +21,8 @@ pub(super) struct Definitions {
     /// In the place of a missing `catalog`: the last one, while all DDL since [avoids](Statement::avoids_session_code) code
     /// that concerns the session.
     outdated: Option<Arc<Catalog>>,
+    /// [`Catalogs::changes`](crate::schema::catalogs::Catalogs::changes) when that catalog was current.
+    known_changes: u64,
     /// The last snapshot of each shard, if the transaction has read any.
     shards: Vec<Arc<Bookmarked>>,
 }
@@ -82,7 +84,9 @@ impl Transaction {
         let catalog = Arc::new(after);
         if let Some(open) = &mut self.open {
             let shards = readings.into_iter().map(|reading| reading.whole).collect();
-            open.definitions = Some(Definitions { catalog: Some(catalog.clone()), outdated: None, shards });
+            let known_changes = self.context.router.catalogs.changes();
+            open.definitions =
+                Some(Definitions { catalog: Some(catalog.clone()), outdated: None, known_changes, shards });
         }
         catalog
     }
@@ -97,19 +101,25 @@ impl Transaction {
             return Box::pin(catalogs.finish_change(&self.context.database)).await;
         };
 
-        let last = match &mut open.definitions {
-            Some(definitions) => definitions.catalog.take().or(definitions.outdated.take()),
-            None => catalogs.cached(&self.context.database),
-        };
+        let definitions = open.definitions.get_or_insert_with(|| Definitions {
+            known_changes: catalogs.changes(),
+            outdated: catalogs.cached(&self.context.database),
+            ..Definitions::default()
+        });
+        let last = definitions.catalog.take().or(definitions.outdated.take());
         let still_applies =
             |last: &Arc<Catalog>| statement.is_some_and(|ddl| ddl.avoids_session_code(&last.schema));
-        open.definitions.get_or_insert_default().outdated = last.filter(still_applies);
+        definitions.outdated = last.filter(still_applies);
     }
 
     /// With one shard: whether a command is known to leave the session as it is, without reading the catalog again.
     pub(crate) fn needs_no_catalog_for(&self, command: &Statement) -> bool {
-        let outdated = self.definitions().and_then(|definitions| definitions.outdated.as_ref());
-        outdated.is_some_and(|catalog| command.avoids_session_code(&catalog.schema))
+        let Some(Definitions { outdated: Some(catalog), known_changes, .. }) = self.definitions() else {
+            return false;
+        };
+        // Another transaction may have committed a function.
+        *known_changes == self.context.router.catalogs.changes()
+            && command.avoids_session_code(&catalog.schema)
     }
 
     /// A connection discards its plans when this number changes. From its first DDL on, a transaction has its own, so it

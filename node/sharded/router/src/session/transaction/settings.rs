@@ -196,12 +196,15 @@ impl Transaction {
                 continue;
             }
 
-            // If no other shard can join, the values are needed only when the transaction has ended.
-            if self.context.has_one_shard() && !Timers::may_change(&transaction.changes, settings.values()) {
-                client.report(&instance.parameters);
-            } else {
+            // If no other shard can join, most values are needed only when the transaction has ended.
+            let needs_values = !self.context.has_one_shard()
+                || Timers::may_change(&transaction.changes, settings.values())
+                || settings.may_be_too_many(&transaction.changes);
+            if needs_values {
                 let values = settings.read(instance, &transaction.changes).await?;
                 changed.extend(values.into_iter().filter(|(name, value)| before.get(name) != Some(value)));
+            } else {
+                client.report(&instance.parameters);
             }
         }
 

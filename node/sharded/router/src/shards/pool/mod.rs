@@ -71,6 +71,8 @@ pub(crate) struct Pooled {
     pub(crate) settings: Arc<SettingValues>,
     /// It has exactly these settings, and no other state.
     pub(crate) is_clean: bool,
+    /// The fingerprint of the router's catalog when the connection was opened or last reset.
+    pub(crate) reset_with: Option<u64>,
     pub(crate) _open: Arc<()>,
 }
 
