@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::message::{Id, Instance, Role, Shard};
+use crate::message::{Id, Role};
+use crate::state::{Instance, Shard};
 
 /// A healthy primary is handed over only to a standby that has streamed within this time.
 const STREAMED_WITHIN_MS: u64 = 2000;

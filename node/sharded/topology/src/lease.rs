@@ -7,7 +7,8 @@
 //!   topology has confirmed that it supports them.
 
 use crate::LEASE_MS;
-use crate::message::{Report, Shard};
+use crate::message::Report;
+use crate::state::Shard;
 
 /// Limits of `failover.leaseDuration`.
 pub const MIN_MS: u64 = 2000;

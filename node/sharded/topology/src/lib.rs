@@ -5,7 +5,8 @@
 //!
 //! | module | |
 //! |---|---|
-//! | [`message`] | reports, assignments, and the state in snapshots |
+//! | [`message`] | reports, assignments, commands and their answers |
+//! | [`state`] | the replicated state, as snapshots store it |
 //! | [`machine`] | the replicated state machine |
 //! | `elect` | chooses the next primary |
 //! | [`lease`] | the length of leases, which grows under load |
@@ -39,6 +40,7 @@ mod rebuild;
 pub mod service;
 pub mod slots;
 mod standbys;
+pub mod state;
 mod stops;
 mod streams;
 #[cfg(test)]

@@ -14,12 +14,13 @@ use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
 use crate::lag::WalHistory;
 use crate::level::{SLOTS_LEVEL, STOPS_LEVEL};
 use crate::message::{
-    AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Leadership, Memory,
-    Outcome, Overview, Report, Role, SLOTS_QUERY, Shard, ShardOverview, State, Upstream,
+    AcceptLoss, Answer, Assignment, Command, Duty, Id, InstanceOverview, Kind, Leadership, Memory, Outcome,
+    Overview, Report, Role, SLOTS_QUERY, ShardOverview, Upstream,
 };
 use crate::moves::Moves;
 use crate::slots::Entries;
 use crate::standbys::GRACE_MS;
+use crate::state::{Instance, Shard, State};
 use crate::{LEASE_MS, elect};
 
 const VERSION: u32 = 1;

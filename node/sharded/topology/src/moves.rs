@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use quartet_client::moves::{Phase, Progress, SHARD_IDS};
 use serde::{Deserialize, Serialize};
 
-use crate::message::Shard;
+use crate::state::Shard;
 
 /// After this time without a step, another router takes over.
 pub const DRIVER_LEASE_MS: u64 = 4000;

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use crate::LEASE_MS;
 use crate::elect::{has_current_report, instance_list, rank};
 use crate::lease::GROWN_MAX_MS;
-use crate::message::{Assignment, Instance, Leadership, Memory, Report, Shard};
+use crate::message::{Assignment, Leadership, Memory, Report};
+use crate::state::{Instance, Shard};
 
 impl Memory {
     /// What an instance must have saved before it acts on the assignment. None if the assignment is outdated.

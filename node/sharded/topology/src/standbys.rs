@@ -5,7 +5,8 @@
 //! one of the recorded sets, and `elect` knows which instances must report.
 
 use crate::elect::is_reporting;
-use crate::message::{Id, Shard, StandbySet};
+use crate::message::{Id, StandbySet};
+use crate::state::Shard;
 
 /// A standby that has been disconnected or silent for longer is removed from the set. Until then, writes wait for it.
 pub(crate) const GRACE_MS: u64 = 2000;

@@ -3,7 +3,8 @@
 //! A primary confirms writes after its replica has stopped, as in a hibernation. If the primary then stops too, the shard
 //! waits for it. Every other election is unaffected: a primary that crashes, or that leaves a running replica, is replaced.
 
-use crate::message::{Instance, Report, Role, Shard};
+use crate::message::{Report, Role};
+use crate::state::{Instance, Shard};
 
 impl Shard {
     /// Must be called before the report replaces the instance's previous one. Returns [`Instance::left_at`].

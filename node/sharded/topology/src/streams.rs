@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::message::{Id, Report, Shard, StandbySet};
+use crate::message::{Id, Report, StandbySet};
+use crate::state::Shard;
 
 impl Shard {
     /// `primary`: the report of the primary that serves.
