@@ -79,7 +79,7 @@ async fn transfers_add_up_at_a_chosen_time_after_a_failover() {
     let name = back_up(&old.routers[0].admin(), &target).await.unwrap();
     let lost = old.primary(1).await;
     old.shards[1][lost].kill();
-    old.until(1, "no failover", |shard| shard.primary.filter(|new| *new as usize != lost)).await;
+    old.successor(1, lost).await;
     bank.goes_on().await;
     let (written, time) = (Timestamp::now(), next_point(&old).await);
     bank.goes_on().await;

@@ -135,6 +135,20 @@ impl Cluster {
         self.until(shard, "there is no primary", |shard| shard.primary).await as usize
     }
 
+    /// Waits until another instance than `old` is the primary, and returns it.
+    pub(crate) async fn successor(&self, shard: usize, old: usize) -> usize {
+        self.until(shard, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await
+            as usize
+    }
+
+    /// Kills the primary and waits for its successor. Returns the killed instance.
+    pub(crate) async fn fail_over(&mut self, shard: usize) -> usize {
+        let old = self.primary(shard).await;
+        self.shards[shard][old].kill();
+        self.successor(shard, old).await;
+        old
+    }
+
     /// Waits until every shard has a primary and all other instances are streaming from it.
     pub(crate) async fn streaming(&self) {
         for (number, instances) in self.shards.iter().enumerate() {

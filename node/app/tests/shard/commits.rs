@@ -133,9 +133,7 @@ async fn kill_during_commits(decider: usize, last_step: &str) {
         }
         drop(release);
         if let Victim::Primary(shard) = victim {
-            cluster
-                .until(shard, "no failover", |it| it.primary.filter(|new| *new as usize != primaries[shard]))
-                .await;
+            cluster.successor(shard, primaries[shard]).await;
         }
         let back = Instant::now();
         until("nothing is prepared", async || {

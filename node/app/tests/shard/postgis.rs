@@ -53,7 +53,7 @@ async fn places_on_two_shards_are_found_after_a_failover_and_a_restore() {
 
     let lost = old.primary(1).await;
     old.shards[1][lost].kill();
-    old.until(1, "no failover", |shard| shard.primary.filter(|new| *new as usize != lost)).await;
+    old.successor(1, lost).await;
     assert_eq!(nearest(&old, "secret").await, [10, 11, 9]);
     let shift = "UPDATE places SET location = ST_Translate(location::geometry, 5, 0)";
     assert_eq!(old.session().await.execute(shift, &[]).await.unwrap(), 20);

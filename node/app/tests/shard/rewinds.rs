@@ -17,7 +17,7 @@ use crate::transfers::SLOW;
 /// Returns the new primary.
 async fn fail_over(cluster: &mut Cluster, old: usize) -> usize {
     cluster.shards[0][old].kill();
-    cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await as usize
+    cluster.successor(0, old).await
 }
 
 async fn assert_rewound(cluster: &Cluster, old: usize) {

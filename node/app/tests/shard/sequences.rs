@@ -53,7 +53,7 @@ async fn no_confirmed_value_of_a_sequence_repeats_after_a_failover() {
     })
     .await;
     cluster.shards[0][old].kill();
-    cluster.until(0, "no failover", |it| it.primary.filter(|new| *new as usize != old)).await;
+    cluster.successor(0, old).await;
 
     let mut confirmed = Vec::new();
     for request in requests {

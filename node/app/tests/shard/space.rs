@@ -291,7 +291,7 @@ async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
     let old = small.cluster.primary(0).await;
     small.primary().await.batch_execute("INSERT INTO data VALUES (1)").await.unwrap();
     small.cluster.shards[0][old].kill();
-    small.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    small.cluster.successor(0, old).await;
     write_wal(&small, 16).await;
     small.cluster.shards[0][old].expected_copies = &["has removed WAL"];
     small.cluster.shards[0][old].start();

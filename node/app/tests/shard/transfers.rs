@@ -47,9 +47,7 @@ impl Shard {
         session.batch_execute(&write).await.unwrap();
         instance.kill();
 
-        self.cluster
-            .until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != primary))
-            .await;
+        self.cluster.successor(0, primary).await;
     }
 }
 

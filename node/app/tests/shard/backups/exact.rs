@@ -46,12 +46,6 @@ impl Source {
         let version = version(&cluster).await;
         Self { cluster, backups: Backups { server, target, version, prepare } }
     }
-
-    async fn fail_over(&mut self) {
-        let lost = self.cluster.primary(0).await;
-        self.cluster.shards[0][lost].kill();
-        self.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != lost)).await;
-    }
 }
 
 impl Backups {
@@ -118,7 +112,7 @@ async fn restore_random_times(prepare: Prepare) {
     }
 
     write_for_a_while(&source.cluster, &writes).await;
-    source.fail_over().await;
+    source.cluster.fail_over(0).await;
     let first_after_failover = writes.lock().unwrap().len();
     write_for_a_while(&source.cluster, &writes).await;
     sessions.shutdown().await;
@@ -209,7 +203,7 @@ async fn much_wal_a_failover_and_later_drops_between_two_points_change_nothing()
     insert(&source.cluster, 2).await;
     let before_failover = Timestamp::now();
     insert(&source.cluster, 3).await;
-    source.fail_over().await;
+    source.cluster.fail_over(0).await;
     insert(&source.cluster, 4).await;
     source.cluster.session().await.batch_execute("DROP TABLE data").await.unwrap();
     let logged = time_of_drop(&source.cluster, "public.data").await;

@@ -21,7 +21,7 @@ async fn settings_of_roles_and_databases_end_no_session_of_quartet() {
     let old = cluster.primary(0).await;
     cluster.shards[0][old].superuser().await.unwrap().batch_execute(LIMITS).await.unwrap();
     cluster.shards[0][old].kill();
-    cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    cluster.successor(0, old).await;
     cluster.shards[0][old].start();
     cluster.streaming().await;
     let create = "CREATE TABLE IF NOT EXISTS more (id int)";

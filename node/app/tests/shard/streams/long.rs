@@ -61,7 +61,7 @@ async fn debezium_continues_after_its_crash_and_gets_an_error_after_a_failover()
     insert(&cluster.session().await, 21..30).await;
     let old = cluster.primary(0).await;
     cluster.shards[0][old].kill();
-    cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    cluster.successor(0, old).await;
     consumer.start();
     // It finds its slot missing before it sends a command that the router could refuse.
     logs(&consumer, |log| log.contains("Last recorded offset is no longer available on the server")).await;

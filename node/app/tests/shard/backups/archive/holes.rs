@@ -21,9 +21,7 @@ impl Setup {
     }
 
     async fn fail_over(&mut self) {
-        let lost = self.cluster.primary(0).await;
-        self.cluster.shards[0][lost].kill();
-        self.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != lost)).await;
+        let lost = self.cluster.fail_over(0).await;
         self.cluster.shards[0][lost].start();
         self.cluster.streaming().await;
     }

@@ -35,10 +35,7 @@ async fn debezium_gets_every_row_through_a_switchover_and_a_failover() {
             switch_over(&source.cluster).await;
         } else {
             source.cluster.shards[0][old].kill();
-            source
-                .cluster
-                .until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old))
-                .await;
+            source.cluster.successor(0, old).await;
         }
 
         insert(&source.cluster.session().await, count..count + 10).await;

@@ -40,7 +40,7 @@ async fn a_new_table_of_a_subscription_gets_no_row_that_a_failover_loses() {
 
     let old = source.cluster.primary(0).await;
     source.cluster.shards[0][old].kill();
-    source.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    source.cluster.successor(0, old).await;
     insert(&source.cluster.session().await, 6..11).await;
     assert_eq!(source.rows(0).await, (0..3).chain(6..11).collect());
     source.expect(&consumers, Outcome::Continues).await;
