@@ -26,7 +26,9 @@ use std::process::ExitCode;
 pub async fn main() -> ExitCode {
     let args::Arguments { command, log_format, member_namespace, mounts } = quartet_input::flags::parse();
     process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
-    if let Some(namespace) = member_namespace.clone().filter(|_| runs_in_pod(&command)) {
+    if let Some(namespace) = member_namespace.clone()
+        && runs_in_pod(&command)
+    {
         match pod::enter(namespace, &mounts).await {
             Ok(true) => {}
             Ok(false) => return ExitCode::SUCCESS,

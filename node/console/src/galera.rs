@@ -205,7 +205,7 @@ async fn tables(view: View) -> Result<Markup, Failure> {
 
 fn row(member: &GaleraMember, samples: &BTreeMap<String, Sample>, galera: &Galera) -> TableRow {
     // The sample of a member that is not ready is from before its outage.
-    let sample = samples.get(&member.name).filter(|_| member.ready);
+    let sample = if member.ready { samples.get(&member.name) } else { None };
     let state_word = sample.map_or(&member.state, |sample| &sample.state);
     let size = sample
         .and_then(|sample| sample.cluster_size)

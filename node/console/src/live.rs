@@ -75,7 +75,7 @@ impl View {
     }
 
     fn bucket(&self) -> Option<&String> {
-        self.search.bucket.as_ref().filter(|_| self.resource.detail.kind() == Kind::Storage)
+        if self.resource.detail.kind() == Kind::Storage { self.search.bucket.as_ref() } else { None }
     }
 
     async fn content(&self) -> Result<Markup, Failure> {

@@ -31,7 +31,8 @@ pub(super) fn set_restorable_until(
     may_have_hole: bool,
 ) {
     let last = status.restorable_until.as_ref().map(|last| last.0);
-    let limits = [until.or(last), hole.map(|hole| hole.until), last.filter(|_| may_have_hole)];
+    let last_proven = if may_have_hole { last } else { None };
+    let limits = [until.or(last), hole.map(|hole| hole.until), last_proven];
     let until = limits.into_iter().flatten().min();
 
     // Right after a new backup, the newest point can still lie behind the hole.

@@ -78,7 +78,10 @@ impl Versions {
 }
 
 async fn ask_member(ctx: &Context, pod: &PodHealth<'_>) -> Option<About> {
-    let (members, ordinal) = pod.member.filter(|_| pod.has_answered())?;
+    if !pod.has_answered() {
+        return None;
+    }
+    let (members, ordinal) = pod.member?;
     let member = member_client(ctx, members, ordinal).ok()?;
     // An old member must not get new settings because one answer was lost.
     match member.about().await {

@@ -203,7 +203,7 @@ fn is_back(view: &ClusterView<'_>, ordinal: u16) -> bool {
 fn missing(view: &ClusterView<'_>, seen: &Observed, ordinal: u16) -> Option<u64> {
     let member = view.serving(ordinal)?;
     let refill = seen.refills.get(&ordinal)?;
-    refill.missing.filter(|_| refill.incarnation == member.incarnation)
+    if refill.incarnation == member.incarnation { refill.missing } else { None }
 }
 
 /// Only a new minimum is progress.

@@ -151,8 +151,10 @@ fn wanted(headers: &HeaderMap, file: &File) -> Wanted {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let is_same =
         text(header::IF_RANGE).is_none_or(|known| is_tag_of(known, file) || known == modified(file));
-    let asked = text(header::RANGE).filter(|_| is_same);
-    let Some(Ok(range)) = asked.map(s3s::dto::Range::parse) else { return Wanted::Whole };
+    if !is_same {
+        return Wanted::Whole;
+    }
+    let Some(Ok(range)) = text(header::RANGE).map(s3s::dto::Range::parse) else { return Wanted::Whole };
 
     match range.check(file.size_bytes) {
         // The end of an empty file is satisfiable, but `Content-Range` cannot express it.

@@ -13,11 +13,13 @@ pub fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
         "@MONTHLY" => "0 0 1 * *",
         fields => fields,
     };
+    if fields.split_whitespace().count() != 5 {
+        return None;
+    }
+
     // Not by its name: the image has no database of time zones.
     let mut options = ParseOptions::default();
     options.fallback_timezone_option = FallbackTimezoneOption::UTC;
-    let crontab = cronexpr::parse_crontab_with(fields, options)
-        .ok()
-        .filter(|_| fields.split_whitespace().count() == 5)?;
+    let crontab = cronexpr::parse_crontab_with(fields, options).ok()?;
     Some(crontab.find_next(since).ok()?.timestamp())
 }

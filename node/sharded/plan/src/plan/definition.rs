@@ -68,8 +68,10 @@ impl Statement {
                 columns.push(&command.name[..]);
             }
         }
-        let table = alter.relation.as_ref().filter(|_| !columns.is_empty())?;
-        Some((quoted(table), columns))
+        if columns.is_empty() {
+            return None;
+        }
+        Some((quoted(alter.relation.as_ref()?), columns))
     }
 
     /// Gives the index of CREATE INDEX CONCURRENTLY a name in the text, unless it has one.

@@ -87,8 +87,10 @@ impl Connection {
 
     /// When the connection ends if nothing more arrives. `read_at`: when something has last arrived.
     pub(super) fn idle_end(&self, read_at: Instant) -> Option<Instant> {
-        let since = self.draining_since.filter(|_| self.is_idle())?;
-        Some((since + DRAIN).max(read_at + RECENT))
+        if !self.is_idle() {
+            return None;
+        }
+        Some((self.draining_since? + DRAIN).max(read_at + RECENT))
     }
 
     /// When a blocking pop must stop waiting.
