@@ -16,7 +16,7 @@ const MIGRATED: &str = "CREATE TABLE first (id int PRIMARY KEY, n int); INSERT I
     CREATE FUNCTION note(n int) RETURNS int LANGUAGE sql AS $$ SELECT set_config('app.old', n::text, false)::int $$";
 
 /// Some attach code, and others run it. `#` is a number.
-const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 18] = [
     "CREATE OR REPLACE FUNCTION later(n int) RETURNS int LANGUAGE sql AS $$ SELECT n $$",
     "CREATE OR REPLACE FUNCTION later(n int) RETURNS int LANGUAGE sql AS $$ SELECT set_config('app.new', '#', false)::int $$",
     "DO $$ BEGIN EXECUTE 'CREATE OR REPLACE FUNCTION later(n int) RETURNS int RETURN note(#)'; END $$",
@@ -28,6 +28,8 @@ const COMMANDS: [&str; 16] = [
     "ALTER TABLE first DROP CONSTRAINT rule",
     "ALTER TABLE first ADD FOREIGN KEY (n) REFERENCES first",
     "ALTER TABLE first DISABLE TRIGGER USER",
+    "ALTER TABLE first ADD CHECK (note(#) > 0)",
+    "ALTER TABLE first ADD added_# int DEFAULT note(#)",
     "ALTER TABLE first ADD added_# int DEFAULT later(#)",
     "ALTER TABLE first ADD added_# noted DEFAULT #",
     "CREATE DOMAIN noted AS int CHECK (note(VALUE) > 0)",
