@@ -11,6 +11,7 @@ mod standby;
 mod timeouts;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use jiff::Timestamp;
@@ -20,7 +21,7 @@ use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
 use quartet_client::database::InstanceState;
 use quartet_security::Mode;
 use quartet_test_support::certificates::Certificates;
-use quartet_test_support::{MEMBERS, Signal, until};
+use quartet_test_support::{MEMBERS, Signal, until, within};
 
 use super::bank::{self, Bank};
 use super::cluster::{Cluster, Layout, connect, connect_as};
@@ -122,6 +123,31 @@ async fn transfers_add_up_at_a_chosen_time_after_a_failover() {
     let own = server.prefix().child("new");
     until("it archives to its own folder", async || own.get("shards/1.json").await.ok()).await;
     assert_eq!(objects(&server.prefix().child("old")).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_the_first_checkpoint_of_a_new_primary() {
+    let (server, mut cluster) = tokio::join!(Server::start(), Cluster::start(Layout::default()));
+    let router = cluster.routers[0].admin();
+    let target = server.target(KIND, "old");
+    set_target(cluster.folder.path(), &target);
+    back_up(&router, &target).await.unwrap();
+
+    let old = cluster.primary(0).await;
+    assert!(cluster.shards[0][1 - old].signal_server(Signal::STOP, "checkpointer"));
+    cluster.fail_over(0).await;
+    let new = &cluster.shards[0][1 - old];
+    let session = until("the new primary answers", async || new.superuser().await).await;
+
+    let delay_checkpoint = async {
+        let sql = "SELECT FROM pg_stat_activity WHERE application_name = 'pgBackRest [backup]'";
+        let has_started = async || session.query(sql, &[]).await.unwrap().pop();
+        // If it did not wait, pgBackRest would start well within this time.
+        within(Duration::from_secs(8), has_started).await;
+        assert!(new.signal_server(Signal::CONT, "checkpointer"));
+    };
+    let (backup, ()) = tokio::join!(back_up(&router, &target), delay_checkpoint);
+    assert_eq!(backup.err(), None);
 }
 
 /// One instance on a small volume, whose bucket has TLS.

@@ -122,6 +122,12 @@ impl Archiver {
 
     async fn run_job(&self, target: &Target, job: &Job) -> Result<Option<Base>, Error> {
         let Job { stanza, differential, .. } = job;
+
+        // Until the first checkpoint after a promotion, the control file has the old timeline, and pgBackRest would fail.
+        if self.status.clone().wait_for(|status| status.probe.checkpointed).await.is_err() {
+            return Err(Error::new("the instance is stopping"));
+        }
+
         let cluster = self.options.backups.open(&target.s3)?.child(&target.cluster);
         let running = self.options.backups.journal().begin(LongTask::Backup, None);
         let cluster = cluster.counting(&running);
