@@ -11,6 +11,7 @@ mod settings;
 mod speed;
 mod stalls;
 mod surprises;
+mod unnamed;
 #[cfg(feature = "long")]
 mod users;
 
