@@ -6,7 +6,7 @@ mod faults;
 mod oids;
 pub mod snapshot;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use code::{Code, add_unsharded};
@@ -56,8 +56,6 @@ pub struct Catalog {
     pub timed: bool,
     /// The OIDs of each shard. They are read when they are first needed.
     pub oids: Arc<[OnceLock<Arc<Oids>>]>,
-    /// See [`Self::may_hide_sequence`]. They are found when they are first needed.
-    hiding_sequences: OnceLock<HashSet<String>>,
 }
 
 impl Catalog {
@@ -147,7 +145,6 @@ impl Catalog {
             settings,
             timed,
             oids,
-            hiding_sequences: OnceLock::new(),
         }
     }
 
@@ -191,12 +188,6 @@ impl Catalog {
     /// Whether the database has functions of its own.
     pub fn has_code(&self) -> bool {
         !self.schema.functions.is_empty()
-    }
-
-    /// Whether a change of this relation may use a sequence, although it has no such effects.
-    pub fn may_hide_sequence(&self, name: &str) -> bool {
-        let hiding = self.hiding_sequences.get_or_init(|| hiding_sequences(&self.snapshot));
-        hiding.contains(name) || !self.schema.relations.contains_key(name)
     }
 
     /// OIDs of the sharded tables on shard 0.
@@ -258,23 +249,6 @@ pub fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSet<u32> 
         }
         family.extend(new.into_iter().flatten());
     }
-}
-
-/// Tables with an identity column, and relations whose change can change another one: views, tables with rules, parents,
-/// and the targets of foreign keys that cascade.
-fn hiding_sequences(snapshot: &Snapshot) -> HashSet<String> {
-    let mut names = HashSet::new();
-    for relation in &snapshot.relations {
-        let has_identity = relation.columns.iter().any(|column| column.identity);
-        if has_identity || !relation.table || relation.uses.iter().any(|used| !used.function) {
-            names.insert(relation.name.clone());
-        }
-
-        let cascading = relation.foreign.iter().filter(|key| key.cascades).map(|key| &key.target);
-        let causes = cascading.chain(&relation.parents).filter_map(|oid| snapshot.relation(*oid));
-        names.extend(causes.map(|cause| cause.name.clone()));
-    }
-    names
 }
 
 /// Errs on the safe side: names in `uses` have no schema.

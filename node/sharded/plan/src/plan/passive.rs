@@ -16,7 +16,8 @@ const PLAIN_TYPES: &str =
     "bool bytea date float4 float8 inet int2 int4 int8 json jsonb text timestamptz tsvector uuid";
 
 impl Statement {
-    /// Whether it is DDL that computes no value for a row, whatever the database has. It has no effects on the session, and uses no plans of code.
+    /// Whether it is DDL that computes no value for a row, whatever the database has. It has no effects on the
+    /// session, and uses no plans of code.
     pub fn is_passive(&self) -> bool {
         if self.action != Action::AllShards(Command::Definition) {
             return false;

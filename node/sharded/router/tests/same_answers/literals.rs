@@ -108,7 +108,8 @@ const COLUMNS: [(&str, &str); 16] = [
 #[test]
 fn generated_rows_of_constants_beside_a_serial_column_are_stored_as_on_one_server() {
     shared().block_on(async {
-        let (server, cluster) = (Server::start(), Cluster::start().await);
+        let server = Server::start();
+        let cluster = Cluster::start().await;
         let one = server.client("postgres").await;
         let many = cluster.client().await;
         let columns: Vec<_> =

@@ -123,7 +123,8 @@ async fn pair(one: &Server, cluster: &Cluster, number: usize) -> [Client; 2] {
 }
 
 async fn interleave(shards: u16, with_functions: bool) {
-    let (one, cluster) = (Server::start(), tiny_pool_of(shards).await);
+    let one = Server::start();
+    let cluster = tiny_pool_of(shards).await;
     for server in cluster.shards.iter().chain([&one]) {
         run(&server.superuser().await, "CREATE ROLE reader ROLE app").await;
     }

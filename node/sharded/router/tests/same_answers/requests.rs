@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fixture::{Cluster, shared};
-use crate::pool::{SLOTS, tiny_pool_of};
+use crate::pool::tiny_pool_of;
 use crate::sessions::{ids, refused, run, test};
 
 /// Sees the connections of the user `app`.
@@ -101,15 +101,15 @@ fn a_prepared_statement_is_one_request_and_is_described_only_once() {
     });
 }
 
-/// The requests for the second of two runs, in a database with one shard. The clients send the messages in turn.
-async fn requests_on_one_shard(clients: usize, messages: &[&str]) -> usize {
+/// The requests for the second of two runs, in a database with one shard.
+async fn requests_on_one_shard(messages: &[&str]) -> usize {
     let cluster = tiny_pool_of(1).await;
     let relay = Relay::before(&cluster).await;
-    let clients = futures::future::join_all((0..clients).map(|_| cluster.client())).await;
+    let client = cluster.client().await;
     for _ in 0..2 {
         relay.requests.store(0, SeqCst);
-        for (sql, client) in messages.iter().zip(clients.iter().cycle()) {
-            run(client, sql).await;
+        for sql in messages {
+            run(&client, sql).await;
         }
     }
     relay.requests.load(SeqCst)
@@ -118,13 +118,7 @@ async fn requests_on_one_shard(clients: usize, messages: &[&str]) -> usize {
 #[test]
 fn one_shard_reads_the_settings_of_a_transaction_only_at_its_end() {
     let messages = ["BEGIN", "SELECT set_config('app.tenant', '7', true)", "TABLE data", "COMMIT"];
-    assert_eq!(shared().block_on(requests_on_one_shard(1, &messages)), messages.len() + 1);
-}
-
-#[test]
-fn plain_writes_of_more_clients_than_connections_are_one_request_each() {
-    let messages = ["UPDATE data SET value = 'a' WHERE id = 1"; 3 * SLOTS];
-    assert_eq!(shared().block_on(requests_on_one_shard(messages.len(), &messages)), messages.len());
+    assert_eq!(shared().block_on(requests_on_one_shard(&messages)), messages.len() + 1);
 }
 
 #[test]
@@ -135,7 +129,7 @@ fn further_commands_of_a_migration_on_one_shard_are_one_request_each() {
             "ALTER TABLE plain DISABLE TRIGGER USER",
         ];
         let messages = [&["BEGIN"][..], &commands.repeat(rounds), &["ROLLBACK"]].concat();
-        shared().block_on(requests_on_one_shard(1, &messages))
+        shared().block_on(requests_on_one_shard(&messages))
     };
     assert_eq!(requests(6) - requests(1), 10);
 }

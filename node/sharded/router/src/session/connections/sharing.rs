@@ -1,9 +1,8 @@
 //! Decides when a session returns its connections to the pool.
 //!
-//! It does so at once after plain reads, and after writes that can neither run code nor use a sequence. Every other
-//! statement may have left state behind, so the session keeps its connections until another one needs them. Then it asks
-//! PostgreSQL what is left: settings follow the session, and other state pins it. The next session resets the connection
-//! in any case.
+//! After plain reads, it does so at once. Every other statement may have left state behind, so the session keeps its
+//! connections until another one needs them. Then it asks PostgreSQL what is left: settings follow the session, and other
+//! state pins it. The next session resets the connection in any case.
 //!
 //! State that PostgreSQL does not show in [`HAS_STATE`] is listed in [`Connections::must_stay`].
 
@@ -171,6 +170,8 @@ impl Connections {
         let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
         let is_builtin = |name: &String| only_reads(name) && catalog.schema.only_reads(name);
         let is_known = !is_dynamic && scan.functions.iter().all(is_builtin);
+        leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+
         let has_identity = |table: &String| {
             catalog
                 .schema
@@ -178,14 +179,8 @@ impl Connections {
                 .get(table)
                 .is_none_or(|shape| shape.columns.iter().any(|column| column.identity))
         };
-        let has_effects =
+        leftovers.has_effects |=
             plan.effects != Effects::default() || scan.inserts.iter().any(|(table, _)| has_identity(table));
-        if leftovers.is_empty() && is_known && !has_effects && is_plain_write(statement, catalog) {
-            return;
-        }
-
-        leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
-        leftovers.has_effects |= has_effects;
         if is_dynamic {
             leftovers.add_names(&statement.text);
         }
@@ -328,15 +323,6 @@ impl Connections {
         };
         self.login = Sha256::digest(format!("{:?}", (user, &self.context.credentials.options, facts))).into();
     }
-}
-
-/// Whether it is a write whose plan shows all that it does.
-fn is_plain_write(statement: &Statement, catalog: &Catalog) -> bool {
-    let scan = &statement.scan;
-    scan.writes
-        && scan.temporary.is_none()
-        && !catalog.has_code()
-        && !scan.targets.iter().any(|table| catalog.may_hide_sequence(table))
 }
 
 /// The server's limit of connections, all that is checked at this login, and its [`Defaults`].
