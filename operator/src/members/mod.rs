@@ -37,6 +37,8 @@ pub struct Members {
     pub secret: Option<Secret>,
     /// Pods of the StatefulSet by ordinal, including those that are being deleted.
     pub pods: BTreeMap<u16, Pod>,
+    /// Ordinals whose names are still used by pods of an earlier StatefulSet. Such pods are about to stop.
+    pub(crate) earlier_pods: BTreeSet<u16>,
     /// Claims named `data-NAME-ORDINAL`, by ordinal.
     pub claims: BTreeMap<u16, PersistentVolumeClaim>,
     /// Members whose claim names belong to foreign claims.

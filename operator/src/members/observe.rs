@@ -16,6 +16,7 @@ use k8s_openapi::{
         policy::v1::PodDisruptionBudget,
         storage::v1::StorageClass,
     },
+    apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
 use kube::{Resource, ResourceExt};
 use quartet_client::admin::{self, AdminClient, AdminError, MemberClient};
@@ -83,6 +84,7 @@ async fn objects(ctx: &Context, set: &Set, replicas: i32, recorded: usize) -> Re
         Box::pin(children).await?;
     let set_uid = stateful_set.as_ref().and_then(|set| set.metadata.uid.as_deref());
     let live_replicas = stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.replicas).unwrap_or(0);
+    let earlier_pods = earlier_pods(&pods, name, set_uid);
     let mut pods = members(pods, name, set_uid);
     for ordinal in (0..live_replicas).filter_map(|ordinal| u16::try_from(ordinal).ok()) {
         if !pods.contains_key(&ordinal) {
@@ -95,7 +97,16 @@ async fn objects(ctx: &Context, set: &Set, replicas: i32, recorded: usize) -> Re
     let recorded = i32::try_from(recorded).unwrap_or(i32::MAX);
     let most = u16::try_from(replicas.max(recorded).max(live_replicas)).unwrap_or(0).min(MAX_MEMBERS);
     let (claims, taken) = Box::pin(all_claims(ctx, set, &pods, claims, most)).await?;
-    Ok(Members { stateful_set, disruption_budget, secret, pods, claims, taken, storage_classes })
+    Ok(Members {
+        stateful_set,
+        disruption_budget,
+        secret,
+        pods,
+        earlier_pods,
+        claims,
+        taken,
+        storage_classes,
+    })
 }
 
 /// The child, if it exists and belongs to the resource.
@@ -141,22 +152,29 @@ pub async fn own_secrets(
 
 /// Pods of the StatefulSet, and pods without a controller, which it will adopt. Those are members too.
 fn members(pods: Vec<Pod>, name: &str, stateful_set: Option<&str>) -> BTreeMap<u16, Pod> {
-    let ours = pods.into_iter().filter(|pod| {
-        let mut references = pod.metadata.owner_references.iter().flatten();
-        match (references.find(|reference| reference.controller == Some(true)), stateful_set) {
-            (Some(controller), Some(uid)) => controller.uid == uid,
-            (Some(controller), None) => controller.kind == "StatefulSet" && controller.name == name,
-            (None, _) => true,
-        }
+    let ours = pods.into_iter().filter(|pod| match (controller(pod), stateful_set) {
+        (Some(controller), Some(uid)) => controller.uid == uid,
+        (Some(controller), None) => controller.kind == "StatefulSet" && controller.name == name,
+        (None, _) => true,
     });
     by_ordinal(ours, name)
+}
+
+/// Pods that have the name of a member, but another controller than the live StatefulSet.
+fn earlier_pods(pods: &[Pod], name: &str, stateful_set: Option<&str>) -> BTreeSet<u16> {
+    pods.iter()
+        .filter(|pod| controller(pod).is_some_and(|controller| Some(controller.uid.as_str()) != stateful_set))
+        .filter_map(|pod| names::ordinal(name, &pod.name_any()))
+        .collect()
+}
+
+fn controller(pod: &Pod) -> Option<&OwnerReference> {
+    pod.owner_references().iter().find(|reference| reference.controller == Some(true))
 }
 
 /// A member whose labels somebody has removed: the StatefulSet has released it, but it was created from our template
 /// and still mounts the member's volume.
 fn is_unlabelled(pod: &Pod, name: &str, ordinal: u16, stateful_set: Option<&str>) -> bool {
-    let mut references = pod.metadata.owner_references.iter().flatten();
-    let controller = references.find(|reference| reference.controller == Some(true));
     let made_of_our_template =
         pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(names::SETTINGS_HASH));
     let claim = names::claim(name, ordinal);
@@ -164,7 +182,7 @@ fn is_unlabelled(pod: &Pod, name: &str, ordinal: u16, stateful_set: Option<&str>
     let holds_the_volume = volumes
         .filter_map(|volume| volume.persistent_volume_claim.as_ref())
         .any(|source| source.claim_name == claim);
-    controller.is_none_or(|controller| Some(controller.uid.as_str()) == stateful_set)
+    controller(pod).is_none_or(|controller| Some(controller.uid.as_str()) == stateful_set)
         && made_of_our_template
         && holds_the_volume
 }

@@ -29,7 +29,7 @@ use crate::{
         stateful_set::Template,
         user::User,
     },
-    members::observe::TOKEN,
+    members::{Members, observe::TOKEN},
     names,
 };
 
@@ -140,8 +140,8 @@ impl Desired {
         })
     }
 
-    pub fn stateful_set(&self, replicas: u16, live: Option<&StatefulSet>) -> StatefulSet {
-        self.template().stateful_set(replicas, live)
+    pub fn stateful_set(&self, replicas: u16, members: &Members) -> StatefulSet {
+        self.template().stateful_set(replicas, members)
     }
 
     pub(super) fn template(&self) -> Template<'_> {

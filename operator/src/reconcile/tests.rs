@@ -8,6 +8,7 @@ mod changes;
 mod common_fields;
 mod convergence;
 mod copies;
+mod earlier_pods;
 mod expansion;
 mod findings;
 mod foreign_objects;

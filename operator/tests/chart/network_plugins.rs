@@ -3,6 +3,7 @@
 use k8s_openapi::api::{core::v1::Service, networking::v1::NetworkPolicy};
 use quartet_operator::{
     galera_cluster::{GaleraClusters, LiveCluster, build},
+    members::Members,
     raft::Desired,
     reconcile::Kind,
     sharded_database::{ShardedDatabases, instances, routers},
@@ -57,12 +58,12 @@ fn the_policy_for_cilium_selects_all_pods_that_use_a_bucket() {
     let selector = serde_json::from_value(documents(&text)[0]["spec"]["endpointSelector"].clone()).unwrap();
 
     let database = demo::<ShardedDatabases>();
-    let of_raft = |members: &Desired| members.stateful_set(3, None);
+    let of_raft = |members: &Desired| members.stateful_set(3, &Members::default());
     for set in [
         of_raft(&demo::<SyncClusters>()),
         of_raft(&demo::<StorageClusters>().members),
         of_raft(&database.routers),
-        instances::template(&database, &database.shard(0), 0).stateful_set(2, None),
+        instances::template(&database, &database.shard(0), 0).stateful_set(2, &Members::default()),
         build::member::stateful_set(&demo::<GaleraClusters>(), 3, &LiveCluster::default()),
     ] {
         let labels = set.spec.unwrap().template.metadata.unwrap().labels.unwrap();

@@ -7,7 +7,7 @@ use k8s_openapi::api::{
     networking::v1::{NetworkPolicy, NetworkPolicyPeer},
 };
 use quartet_crds::sync_cluster::{SyncCluster, SyncClusterSpec};
-use quartet_operator::{raft::Desired, reconcile::Kind, sync_cluster::SyncClusters};
+use quartet_operator::{members::Members, raft::Desired, reconcile::Kind, sync_cluster::SyncClusters};
 
 use crate::{
     helm::{Chart, inputs, render},
@@ -56,7 +56,7 @@ fn cluster(namespace: &str, name: &str, clients: Option<&Vec<NetworkPolicyPeer>>
 fn members() -> Vec<Endpoint> {
     let mut members = Vec::new();
     for (subnet, (namespace, name, count)) in (1..).zip(CLUSTERS) {
-        let set = cluster(namespace, name, None).stateful_set(3, None);
+        let set = cluster(namespace, name, None).stateful_set(3, &Members::default());
         let template = set.spec.unwrap().template;
         for ordinal in 0..count {
             let ip = format!("10.245.{subnet}.{ordinal}");

@@ -34,10 +34,10 @@ const GRACE_SECONDS: i64 = 600;
 const PROBE_GRACE_SECONDS: i64 = 120;
 
 pub fn stateful_set(valid: &Valid, replicas: u16, seen: &LiveCluster) -> StatefulSet {
-    let (set, live) = (valid.parent.set(Some(MEMBER)), seen.members.stateful_set.as_ref());
+    let set = valid.parent.set(Some(MEMBER));
     let (storage, policy) = (&valid.spec.storage, valid.spec.common.deletion_policy);
     let shape = Shape::of(security::mode(&seen.members, &valid.spec.common.tls));
-    Template { set: &set, pod: template(valid, shape), storage, policy }.stateful_set(replicas, live)
+    Template { set: &set, pod: template(valid, shape), storage, policy }.stateful_set(replicas, &seen.members)
 }
 
 fn template(valid: &Valid, shape: Shape) -> PodTemplateSpec {

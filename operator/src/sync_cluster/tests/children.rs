@@ -7,6 +7,7 @@ use super::cluster;
 use crate::{
     children::secrets::{self, value},
     fixture::parent,
+    members::Members,
     names,
     raft::Desired,
 };
@@ -23,7 +24,7 @@ fn json(object: impl serde::Serialize) -> Value {
 
 /// The spec of the StatefulSet.
 fn set(spec: Value) -> Value {
-    json(desired(spec).stateful_set(3, None).spec)
+    json(desired(spec).stateful_set(3, &Members::default()).spec)
 }
 
 fn pod(spec: Value) -> Value {
@@ -133,10 +134,11 @@ fn a_default_request_is_never_above_a_limit() {
 #[test]
 fn the_claim_template_of_a_live_stateful_set_does_not_change() {
     let (live, grown) = (desired(json!({})), desired(json!({"storage": {"size": "5Gi"}})));
-    let live = live.stateful_set(3, None);
+    let live = live.stateful_set(3, &Members::default());
     let template = |set| json(set)["spec"]["volumeClaimTemplates"].take();
-    assert_eq!(template(grown.stateful_set(3, Some(&live))), template(live.clone()));
-    assert_ne!(template(grown.stateful_set(3, None)), template(live));
+    let members = Members { stateful_set: Some(live.clone()), ..Members::default() };
+    assert_eq!(template(grown.stateful_set(3, &members)), template(live.clone()));
+    assert_ne!(template(grown.stateful_set(3, &Members::default())), template(live));
 }
 
 #[test]
