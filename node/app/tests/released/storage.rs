@@ -25,7 +25,7 @@ const LEVEL: u32 = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_have_all_that_was_acknowledged_and_get_todays_level() {
-    for archive in Archive::find("storage", &["60c93546", "10a591e6"]) {
+    for archive in Archive::find("storage", &["60c93546", "10a591e6", "58cef181"]) {
         let volumes = archive.volumes().await;
         write_s3_settings(&volumes.path("s3.json"));
         let mut members = [0, 1, 2].map(|ordinal| {

@@ -15,8 +15,7 @@ use super::archive::{Archive, CLIENT_PORT, ITEMS, Unpacked};
 use super::levels;
 use crate::bucket::Server;
 
-const ROLE: &[&str] = &["sync", "--partitions=2", "--durable-keys=set:*"];
-const PARTITIONS: usize = 2;
+const ROLE: &[&str] = &["sync", "--durable-keys=set:*"];
 /// Every accepted member supports this level, so a leader need not wait for the others.
 const LEVEL_WITH_A_MEMBER_DOWN: u32 = 5;
 /// The letters at the end of each message in the queue `large`.
@@ -24,24 +23,25 @@ const PADDING_BYTES: usize = 220_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_have_all_that_was_acknowledged_and_get_todays_level() {
-    for archive in Archive::find("sync", &["222746ee", "663fc257", "10a591e6"]) {
+    for archive in Archive::find("sync", &["222746ee", "663fc257", "10a591e6", "58cef181"]) {
         let volumes = archive.volumes().await;
+        let partitions = partitions(&volumes);
         let mut members = [0, 1, 2].map(|ordinal| {
             let redis = format!("--redis={}", volumes.port(CLIENT_PORT + ordinal));
-            volumes.member(&[ROLE, &[&redis]].concat(), ordinal)
+            volumes.member(&[ROLE, &[&redis, &format!("--partitions={partitions}")]].concat(), ordinal)
         });
 
         members[0].start();
         members[1].start();
         volumes.await_ready(0).await;
-        levels::SYNC.await_level(&volumes.path("0"), PARTITIONS, LEVEL_WITH_A_MEMBER_DOWN).await;
+        levels::SYNC.await_level(&volumes.path("0"), partitions, LEVEL_WITH_A_MEMBER_DOWN).await;
         let client = SyncClient::new(&volumes.url(0)).unwrap();
         check_locks(&volumes, &client).await;
         check_keys(&volumes, volumes.port(CLIENT_PORT));
 
         members[2].start();
         volumes.await_ready(2).await;
-        levels::SYNC.await_level(&volumes.path("2"), PARTITIONS, LEVEL).await;
+        levels::SYNC.await_level(&volumes.path("2"), partitions, LEVEL).await;
         let client = SyncClient::new(&volumes.url(2)).unwrap();
         check_locks(&volumes, &client).await;
         release_locks(&volumes, &client).await;
@@ -54,15 +54,23 @@ async fn volumes_have_all_that_was_acknowledged_and_get_todays_level() {
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_have_all_messages_and_durable_keys() {
     let server = Server::start().await;
-    for backups in Archive::find("sync", &["663fc257", "10a591e6"]).iter().filter_map(Archive::backups) {
+    for backups in
+        Archive::find("sync", &["663fc257", "10a591e6", "58cef181"]).iter().filter_map(Archive::backups)
+    {
         let restore = backups.upload(&server, "synccluster").await;
-        let cluster = backups.restore(ROLE, &restore).await;
+        let partitions = format!("--partitions={}", partitions(&backups));
+        let cluster = backups.restore(&[ROLE, &[&partitions]].concat(), &restore).await;
 
         // A restore releases all locks.
         check_new_tokens(&backups, &cluster.sync(0)).await;
         check_keys(&backups, loopback(cluster.redis[0]));
         check_queues(&backups, &cluster.sync(0)).await;
     }
+}
+
+/// The archives of releases without lists have two.
+fn partitions(written: &Unpacked) -> usize {
+    written.acknowledged("partitions").map_or(2, |text| text.trim().parse().unwrap())
 }
 
 fn acquire(resource: &str) -> Acquire {

@@ -1,6 +1,13 @@
-# A SyncCluster with two partitions: locks, queues and durable keys. `write` runs this.
+# A SyncCluster with locks, queues and durable keys. `write` runs this.
 
 url=http://$address:31010
+
+partitions=2
+if has lists; then
+  # Lists exist only in a cluster with one partition.
+  partitions=1
+  echo "$partitions" >acknowledged/partitions
+fi
 
 # redis [OPTION…] sends the lines of its input, and prints one line for each reply. It fails if one is an error.
 redis() { redis-cli -h "$address" -p 31020 --csv "$@" | awk '{ print } /^ERROR/ { print >"/dev/stderr"; failed = 1 } END { exit failed }'; }
@@ -51,6 +58,14 @@ key_writes() {
   fi
 
   if has transactions; then printf '%s\n' MULTI "SETNX from:$n -$n" "SETNX to:$n $n" EXEC; fi
+
+  if has lists; then
+    echo "SET plain:$n $n"
+    echo "RPUSH list:$n first $n"
+    echo "LPUSH list:all $(seq --format 'an-element-of-the-large-list-%g' "${n}00" "${n}59" | xargs)"
+    echo "RPOP list:all"
+    echo "LREM list:all 1 an-element-of-the-large-list-${n}30"
+  fi
 }
 
 # Commands whose replies have the whole content, in an order that no release may change.
@@ -68,16 +83,18 @@ key_reads() {
       echo "SMISMEMBER set:all $(seq --format 'a-member-of-the-large-set-%g' "${n}00" "${n}59" | xargs)"
       echo "ZRANGE sorted:$n 0 -1 WITHSCORES"
     fi
+    if has lists; then printf '%s\n' "GET plain:$n" "LRANGE list:$n 0 -1"; fi
   done
   if has hashes; then printf '%s\n' DBSIZE 'HLEN hash:all'; fi
   if has sets; then printf '%s\n' 'SCARD set:all' 'ZRANGE sorted:all 0 -1 WITHSCORES'; fi
+  if has lists; then echo 'LRANGE list:all 0 -1'; fi
 }
 
 # These commands leave nothing in the state. Their names spread them over the partitions.
 cause_snapshots() {
   local round name
   for round in $(seq 500); do
-    if has_snapshots 2; then return; fi
+    if has_snapshots "$partitions"; then return; fi
     if has queues; then
       echo "{\"queue\": \"filler-$round\", \"body\": \"$(letters 200000)\"}" >filler
       post "$url/queue/publish" @filler >/dev/null
@@ -89,12 +106,12 @@ cause_snapshots() {
       request --request DELETE "$url/lock/owner/$name" >/dev/null
     fi
   done
-  has_snapshots 2
+  has_snapshots "$partitions"
 }
 
 if has backups; then start_bucket synccluster; fi
 for member in 0 1 2; do
-  options=(--partitions 2)
+  options=(--partitions "$partitions")
   if has redis; then options+=(--redis "$address:3102$member"); fi
   if has sets; then options+=(--durable-keys 'set:*'); fi
   start_member sync "$member" "${options[@]}"
