@@ -2,8 +2,10 @@
 # The credentials come from PGPASSWORD, REDIS_PASSWORD, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 import os
 
-from .base import STORAGES
+from .base import INSTALLED_APPS, STORAGES
 
+# On PostgreSQL, the search of Wagtail needs this app.
+INSTALLED_APPS += ["django.contrib.postgres"]
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.postgresql",
