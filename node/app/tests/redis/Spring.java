@@ -1,6 +1,7 @@
 import org.springframework.cache.Cache;
 import org.springframework.data.redis.RedisSystemException;
 import org.springframework.data.redis.cache.RedisCacheManager;
+import org.springframework.data.redis.cache.RedisCacheWriter;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.RedisTemplate;
 import org.springframework.data.redis.serializer.RedisSerializer;
@@ -13,7 +14,9 @@ public class Spring {
     static void run(int port) throws Exception {
         var factory = new LettuceConnectionFactory("127.0.0.1", port);
         factory.afterPropertiesSet();
-        var cache = RedisCacheManager.create(factory).getCache("books");
+        // By default, Spring Cache does not wait for its writes, so the test would not see their errors.
+        var writer = RedisCacheWriter.create(factory, options -> options.immediateWrites());
+        var cache = RedisCacheManager.builder(writer).build().getCache("books");
         switch (System.getenv("STEP")) {
             case "commands" -> useCommands(cache);
             // The other steps have a room of 512 KiB, which holds about 400 pages.

@@ -5,13 +5,13 @@
   <version>1</version>
   <dependencyManagement>
     <dependencies>
-      <dependency><groupId>io.netty</groupId><artifactId>netty-bom</artifactId><version>4.1.115.Final</version><type>pom</type><scope>import</scope></dependency>
+      <dependency><groupId>io.netty</groupId><artifactId>netty-bom</artifactId><version>4.2.21.Final</version><type>pom</type><scope>import</scope></dependency>
     </dependencies>
   </dependencyManagement>
   <dependencies>
-    <dependency><groupId>org.springframework.session</groupId><artifactId>spring-session-data-redis</artifactId><version>3.4.1</version></dependency>
-    <dependency><groupId>org.springframework.integration</groupId><artifactId>spring-integration-redis</artifactId><version>6.4.1</version></dependency>
-    <dependency><groupId>io.lettuce</groupId><artifactId>lettuce-core</artifactId><version>6.4.1.RELEASE</version></dependency>
-    <dependency><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.40.2</version></dependency>
+    <dependency><groupId>org.springframework.session</groupId><artifactId>spring-session-data-redis</artifactId><version>4.2.0</version></dependency>
+    <dependency><groupId>org.springframework.integration</groupId><artifactId>spring-integration-redis</artifactId><version>7.2.0</version></dependency>
+    <dependency><groupId>io.lettuce</groupId><artifactId>lettuce-core</artifactId><version>7.9.0.RELEASE</version></dependency>
+    <dependency><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>4.8.0</version></dependency>
   </dependencies>
 </project>

@@ -1,10 +1,10 @@
 import java.util.stream.IntStream;
-import org.springframework.batch.core.*;
 import org.springframework.batch.core.job.builder.JobBuilder;
-import org.springframework.batch.core.launch.JobLauncher;
+import org.springframework.batch.core.job.parameters.JobParameters;
+import org.springframework.batch.core.launch.JobOperator;
 import org.springframework.batch.core.repository.*;
 import org.springframework.batch.core.step.builder.StepBuilder;
-import org.springframework.batch.item.support.ListItemReader;
+import org.springframework.batch.infrastructure.item.support.ListItemReader;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -21,14 +21,15 @@ public class Payments {
         try (var context = SpringApplication.run(Payments.class, url, "--spring.batch.jdbc.initialize-schema=always")) {
             var sql = context.getBean(JdbcTemplate.class);
             var repository = context.getBean(JobRepository.class);
-            var launcher = context.getBean(JobLauncher.class);
+            var operator = context.getBean(JobOperator.class);
             var transactions = context.getBean(PlatformTransactionManager.class);
 
             var create = new StepBuilder("create", repository).tasklet((contribution, chunk) -> {
                 sql.execute("CREATE TABLE payment (id INT PRIMARY KEY)");
                 return null;
             }, transactions).build();
-            var load = new StepBuilder("load", repository).<Integer, Integer>chunk(10, transactions)
+            var load = new StepBuilder("load", repository).<Integer, Integer>chunk(10)
+                .transactionManager(transactions)
                 .reader(new ListItemReader<>(IntStream.rangeClosed(1, 50).boxed().toList()))
                 .writer(chunk -> chunk.forEach(id -> sql.update("INSERT INTO payment VALUES (?)", id)))
                 .build();
@@ -38,9 +39,9 @@ public class Payments {
             }, transactions).build();
             var job = new JobBuilder("payments", repository).start(create).next(load).next(price).build();
 
-            var first = launcher.run(job, new JobParameters()).getStatus();
+            var first = operator.start(job, new JobParameters()).getStatus();
             sql.execute("ALTER TABLE payment ADD amount INT");
-            var second = launcher.run(job, new JobParameters()).getStatus();
+            var second = operator.start(job, new JobParameters()).getStatus();
 
             var steps = sql.queryForList("SELECT STEP_NAME FROM BATCH_STEP_EXECUTION ORDER BY STEP_EXECUTION_ID", String.class);
             var total = sql.queryForObject("SELECT sum(amount) FROM payment", Long.class);

@@ -4,6 +4,7 @@
   <artifactId>clients</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>org.mariadb.jdbc</groupId><artifactId>mariadb-java-client</artifactId><version>3.5.6</version></dependency>
+    <!-- Version 4 requires TLS with a trusted certificate by default. -->
+    <dependency><groupId>org.mariadb.jdbc</groupId><artifactId>mariadb-java-client</artifactId><version>3.5.11</version></dependency>
   </dependencies>
 </project>
