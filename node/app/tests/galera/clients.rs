@@ -1,4 +1,4 @@
-//! Drivers connect with the values of a user's Secret, and need no further setting.
+//! Drivers connect with the values of a user's Secret, and need no further setting but its CA, if they verify the server.
 
 use std::process::Command;
 
@@ -28,6 +28,14 @@ async fn the_values_of_a_secret_work_unchanged_while_the_server_offers_tls() {
     let mut java = Command::new("java");
     java.args(java_arguments(&folder)).arg(folder.join("Connect.java"));
     assert_eq!(run(java.arg(login.mariadb_jdbc_uri().unwrap())), LOGGED_IN);
+
+    // Only the member's address is in its certificate. In Kubernetes, the Service's name is too.
+    let member = cluster.addresses[0].to_string();
+    let uri = Login { host: &member, ..login }.mariadb_jdbc_uri().unwrap();
+    let ca = cluster.folder().join("tls/ca.crt");
+    let mut java = Command::new("java");
+    java.args(java_arguments(&folder.join("verifying"))).arg(folder.join("Connect.java"));
+    assert_eq!(run(java.arg(format!("{uri}&serverSslCert={}", ca.display()))), LOGGED_IN);
 
     let mut python = Command::new(python(&folder));
     python.arg(folder.join("connect.py")).args([&login.mariadb_uri(), &host, &DEFAULT_PORT.to_string()]);

@@ -4,7 +4,7 @@
   <artifactId>clients</artifactId>
   <version>1</version>
   <dependencies>
-    <!-- Version 4 requires TLS with a trusted certificate by default. -->
+    <!-- The last version that needs no CA. The folder verifying has the latest. -->
     <dependency><groupId>org.mariadb.jdbc</groupId><artifactId>mariadb-java-client</artifactId><version>3.5.11</version></dependency>
   </dependencies>
 </project>
