@@ -1,7 +1,7 @@
 # The images quartet-operator and quartet-node: each is one static binary, without a shell or libraries. In the checkout, run
 #   docker build -f images/programs.Dockerfile --target quartet-node -t quartet-node .
 # RUST is Debian with rustup and the version of rust-toolchain.toml. BASE is any Debian.
-ARG RUST=rust:1.95.0-slim-bookworm
+ARG RUST=rust:1.100.1-slim-bookworm
 ARG BASE=debian:12-slim
 
 # Compiles both programs, for the processor that it runs on. `cargo e2e` replaces this stage if it has compiled them itself.

@@ -29,7 +29,14 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # For compiling the plugin that enforces NetworkPolicies.
       - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
+        with: {go-version: "1.27", cache: false}
+      # For the client programs. The runner has no pyenv, so all use the last Python that dbt supports.
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.14"}
+      - uses: actions/setup-node@v4
+        with: {node-version: 26}
+      - uses: actions/setup-java@v4
+        with: {distribution: temurin, java-version: 25}
       # The runner's software is listed in actions/runner-images, images/ubuntu/Ubuntu2404-Readme.md.
       - name: Remove the runner's Kubernetes tools, so that the tests install their own versions
         run: |

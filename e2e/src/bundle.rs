@@ -117,7 +117,7 @@ async fn statuses(stage: &Stage, dir: &Path) {
 }
 
 fn has_port(pod: &Pod, number: u16) -> bool {
-    let containers = pod.spec.as_ref().map(|spec| spec.containers.as_slice()).unwrap_or_default();
+    let containers = pod.spec.as_ref().map_or_default(|spec| spec.containers.as_slice());
     let mut ports = containers.iter().flat_map(|container| container.ports.iter().flatten());
     ports.any(|port| port.container_port == i32::from(number))
 }

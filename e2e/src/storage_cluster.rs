@@ -47,7 +47,7 @@ impl Subject<StorageCluster> {
         let user = format!("{}:{}", value("AWS_ACCESS_KEY_ID").await?, value("AWS_SECRET_ACCESS_KEY").await?);
         let scope = format!("aws:amz:{}:s3", value("AWS_REGION").await?);
         // Older versions of curl do not add this header.
-        let hash = format!("x-amz-content-sha256: {:x}", Sha256::digest(put.unwrap_or_default()));
+        let hash = format!("x-amz-content-sha256: {}", hex::encode(Sha256::digest(put.unwrap_or_default())));
         let curl =
             Command::new("curl")
                 .args(["-sS", "--fail", "--noproxy", "*", "--max-time", "10", "--aws-sigv4", &scope])

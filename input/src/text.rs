@@ -21,7 +21,7 @@ pub fn line(text: &str) -> &str {
 /// For an optional field that people paste a file into: `#[serde(default, deserialize_with = "pasted")]`.
 pub fn pasted<'de, D: Deserializer<'de>, T: From<String> + Default>(deserializer: D) -> Result<T, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    Ok(text.map(|text| unmarked(&text).to_owned().into()).unwrap_or_default())
+    Ok(text.map_or_default(|text| unmarked(&text).to_owned().into()))
 }
 
 /// Reads UTF-8, or UTF-16 that has a byte order mark, which Windows PowerShell writes. The result has no mark.

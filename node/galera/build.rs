@@ -26,10 +26,19 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Links no C library: the server brings its own. The target's linker is a C compiler.
+/// `gnu2x` is C23, as the GCC of Debian 12 spells it.
 fn compile(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let compiler = env::var("RUSTC_LINKER").unwrap_or_else(|_| "cc".into());
-    let flags =
-        ["-shared", "-fPIC", "-O1", "-fexceptions", "-nostdlib", "-ffreestanding", "-fno-stack-protector"];
+    let flags = [
+        "-std=gnu2x",
+        "-shared",
+        "-fPIC",
+        "-O1",
+        "-fexceptions",
+        "-nostdlib",
+        "-ffreestanding",
+        "-fno-stack-protector",
+    ];
     let status = Command::new(&compiler).args(flags).args(arguments).status()?;
     if status.success() { Ok(()) } else { Err(format!("{compiler} failed ({status})").into()) }
 }

@@ -25,7 +25,7 @@ pub fn status(before: Option<&ImportStatus>, progress: Option<&Progress>, now: T
             .ok()
             .filter(|_| progress.phase == Phase::Done)
             .map(Time),
-        differences: before.map(|before| before.differences.clone()).unwrap_or_default(),
+        differences: before.map_or_default(|before| before.differences.clone()),
     }
 }
 

@@ -176,7 +176,7 @@ pub fn common<K: Kind>(obj: &K::Resource) -> &CommonSpec {
 
 /// The members of each StatefulSet.
 pub(crate) fn members_of<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Vec<&'a Members> {
-    K::secured(obj, seen).map(|secured| secured.members).unwrap_or_default()
+    K::secured(obj, seen).map_or_default(|secured| secured.members)
 }
 
 /// The plan for a resource with this spec. Empty while it is paused.

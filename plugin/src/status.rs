@@ -90,7 +90,7 @@ fn history(status: &Value) -> String {
 }
 
 fn headline(resource: &Resource) -> String {
-    let problem = problem(resource).map(|problem| format!(" {problem}")).unwrap_or_default();
+    let problem = problem(resource).map_or_default(|problem| format!(" {problem}"));
     if !resource.is_observed() {
         format!("{resource}: the operator has not seen the current spec. If that lasts, check that it runs.")
     } else if resource.is_ready() {

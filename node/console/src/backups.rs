@@ -1,6 +1,6 @@
 //! The backups of a resource of any kind, on its page and in its JSON.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::fleet::{Backup, Backups};
@@ -15,7 +15,7 @@ pub(crate) struct WithBackups<T> {
     pub(crate) backups: Option<Backups>,
 }
 
-pub(crate) fn section(backups: &Backups) -> Markup {
+pub(crate) fn section(backups: &Backups) -> Html {
     let Backups { backed_up, reason, message, restorable_until, stored } = backups;
     let rows: Vec<_> = stored.iter().map(row).collect();
     html! {

@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use serde::Serialize;
@@ -173,7 +173,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { forms: products::form(resource), ..Frame::new("Search tables and products") }
 }
 
-pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+pub(crate) async fn content(view: &View) -> Result<Html, Failure> {
     let galera = detail!(view.resource, GaleraCluster);
     let (queries, tables, products) = tokio::join!(
         view.section("queries", "Running queries", queries(view.clone())),
@@ -190,7 +190,7 @@ pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
     })
 }
 
-async fn queries(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+async fn queries(View { api, resource, .. }: View) -> Result<Html, Failure> {
     let queries = running_queries(&api, &resource).await?;
     let samples = api.samples.of(&resource.path());
     let names = detail!(resource, GaleraCluster).members.iter().map(|member| member.name.clone());
@@ -198,7 +198,7 @@ async fn queries(View { api, resource, .. }: View) -> Result<Markup, Failure> {
     Ok(statistics::queries(&queries, &silent))
 }
 
-async fn tables(view: View) -> Result<Markup, Failure> {
+async fn tables(view: View) -> Result<Html, Failure> {
     let sizes = activity::tables(detail!(view.resource, GaleraCluster)).await?;
     Ok(html! { section #tables { h2 { "Tables" } (statistics::tables(&sizes, &view.wanted())) } })
 }

@@ -1,12 +1,12 @@
 //! What is out of service now, and the last failovers and failures of a resource.
 
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::fleet::{Incident, IncidentKind, Outage, OutageScope};
 use crate::page::{self, TableRow};
 
-pub(crate) fn outage(Outage { of, pod, since, cause }: &Outage) -> Markup {
+pub(crate) fn outage(Outage { of, pod, since, cause }: &Outage) -> Html {
     let pod = pod.as_deref().unwrap_or("A member");
     html! {
         p.notice.bad {
@@ -23,7 +23,7 @@ pub(crate) fn outage(Outage { of, pod, since, cause }: &Outage) -> Markup {
     }
 }
 
-pub(crate) fn section(history: &[Incident]) -> Markup {
+pub(crate) fn section(history: &[Incident]) -> Html {
     let rows: Vec<_> = history.iter().map(row).collect();
     html! {
         @if !rows.is_empty() {
@@ -36,7 +36,7 @@ pub(crate) fn section(history: &[Incident]) -> Markup {
 }
 
 /// The newest incident that was not planned, for the overview.
-pub(crate) fn last_failure(history: &[Incident]) -> Markup {
+pub(crate) fn last_failure(history: &[Incident]) -> Html {
     let last = history.iter().find(|incident| incident.kind != IncidentKind::Switchover);
     html! { @if let Some(last) = last { (ago(last.at)) } @else { span.quiet { "none" } } }
 }
@@ -56,7 +56,7 @@ fn row(Incident { at, kind, pod, message }: &Incident) -> TableRow {
     TableRow::new(format!("{what} {pod}"), cells)
 }
 
-fn ago(at: Timestamp) -> Markup {
+fn ago(at: Timestamp) -> Html {
     html! { time datetime=(at) title=(page::time(at)) { (page::age(Some(at)).unwrap_or_default()) " ago" } }
 }
 
@@ -76,12 +76,12 @@ mod tests {
             Incident::primary_change(hours_ago(3), "a-1", "a-0", true),
             Incident::primary_change(hours_ago(5), "b-0", "b-1", false),
         ];
-        let shown = section(&history).0;
+        let shown = section(&history).into_string();
         for text in ["Switchover", "Replaced a-1 as", "Failover", "<td>b-1</td>", "5h ago"] {
             assert!(shown.contains(text), "no {text} in {shown}");
         }
-        assert!(last_failure(&history).0.contains("5h ago"));
-        assert!(last_failure(&history[..1]).0.contains("none"));
+        assert!(last_failure(&history).into_string().contains("5h ago"));
+        assert!(last_failure(&history[..1]).into_string().contains("none"));
     }
 
     #[test]
@@ -91,7 +91,7 @@ mod tests {
         let down =
             Outage { of: OutageScope::Member, pod: Some(pod.clone()), since: at, cause: Some(text.clone()) };
         let failure = Incident { at, kind: IncidentKind::Failure, pod, message: text };
-        for shown in [outage(&down).0, section(&[failure]).0] {
+        for shown in [outage(&down).into_string(), section(&[failure]).into_string()] {
             assert!(
                 shown.contains("a-0") && shown.contains("3h ago") && shown.contains("&lt;img&gt;"),
                 "{shown}"

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, Query, State};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{self, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::FutureExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -47,8 +47,8 @@ impl View {
         &self,
         id: &'static str,
         title: &'static str,
-        content: impl Future<Output = Result<Markup, Failure>> + Send + 'static,
-    ) -> Markup {
+        content: impl Future<Output = Result<Html, Failure>> + Send + 'static,
+    ) -> Html {
         let section = Section { id, title, key: self.resource.path(), content: content.boxed() };
         self.api.sections.show(section, self.is_fresh).await
     }
@@ -58,8 +58,8 @@ impl View {
         &self,
         id: &'static str,
         title: &'static str,
-        content: impl Future<Output = Result<Markup, Failure>> + Send + 'static,
-    ) -> Markup {
+        content: impl Future<Output = Result<Html, Failure>> + Send + 'static,
+    ) -> Html {
         let key = format!("{} {:?}", self.resource.path(), self.search);
         self.api.sections.show(Section { id, title, key, content: content.boxed() }, self.is_fresh).await
     }
@@ -70,15 +70,15 @@ impl View {
     }
 
     /// Pages show the backups above the data, which their forms follow.
-    pub(crate) fn backups(&self) -> Markup {
-        self.resource.backups.as_ref().map(backups::section).unwrap_or_default()
+    pub(crate) fn backups(&self) -> Html {
+        self.resource.backups.as_ref().map_or_default(backups::section)
     }
 
     fn bucket(&self) -> Option<&String> {
         if self.resource.detail.kind() == Kind::Storage { self.search.bucket.as_ref() } else { None }
     }
 
-    async fn content(&self) -> Result<Markup, Failure> {
+    async fn content(&self) -> Result<Html, Failure> {
         let kind = self.resource.detail.kind();
         let content = if self.bucket().is_some() {
             self.searched_section("objects", "Objects", storage::buckets::content(self.clone())).await
@@ -98,7 +98,7 @@ impl View {
         Ok(html! { (summary::health(&resource, self.api.fleet.borrow().problem.as_deref())) (content) })
     }
 
-    async fn page(&self) -> Result<Markup, Failure> {
+    async fn page(&self) -> Result<Html, Failure> {
         let Self { api, resource, search, .. } = self;
         let frame = match resource.detail.kind() {
             Kind::Sync => sync::frame(resource),
@@ -119,14 +119,14 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/live/{kind}/{namespace}/{name}", get(resource_content))
 }
 
-async fn overview_page(State(api): Shared, Query(search): Query<Search>) -> Html<String> {
+async fn overview_page(State(api): Shared, Query(search): Query<Search>) -> response::Html<String> {
     let content = overview::content(&api.fleet.borrow(), &search);
     let frame = page::Frame::new("Search resources");
-    Html(page::page(&api, "Overview", None, &search, &content, &frame).into_string())
+    response::Html(page::page(&api, "Overview", None, &search, &content, &frame).into_string())
 }
 
-async fn overview_content(State(api): Shared, Query(search): Query<Search>) -> Html<String> {
-    Html(overview::content(&api.fleet.borrow(), &search).into_string())
+async fn overview_content(State(api): Shared, Query(search): Query<Search>) -> response::Html<String> {
+    response::Html(overview::content(&api.fleet.borrow(), &search).into_string())
 }
 
 /// Kind, namespace and name of a resource.
@@ -145,7 +145,7 @@ fn view(
 async fn resource_page(State(api): Shared, names: Names, Query(search): Query<Search>) -> Response {
     let page = async { view(api, names, search, true)?.page().await };
     match page.await {
-        Ok(page) => Html(page.into_string()).into_response(),
+        Ok(page) => response::Html(page.into_string()).into_response(),
         Err(failure) => page::failed(&failure),
     }
 }
@@ -162,9 +162,9 @@ async fn resource_content(
     names: Names,
     Query(search): Query<Search>,
     Query(Freshness { fresh }): Query<Freshness>,
-) -> Html<String> {
+) -> response::Html<String> {
     let content = async { view(api, names, search, fresh)?.content().await };
-    Html(content.await.unwrap_or_else(|failure| page::notice(&failure)).into_string())
+    response::Html(content.await.unwrap_or_else(|failure| page::notice(&failure)).into_string())
 }
 
 /// `GET /api`

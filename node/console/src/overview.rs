@@ -1,13 +1,13 @@
 //! The overview: a table of all resources.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::fleet::{Fleet, Resource};
 use crate::history;
 use crate::live::Search;
 use crate::page::{self, TableRow};
 
-pub(crate) fn content(fleet: &Fleet, search: &Search) -> Markup {
+pub(crate) fn content(fleet: &Fleet, search: &Search) -> Html {
     let wanted = search.q.trim().to_lowercase();
     let is_wanted = |resource: &&Resource| {
         let Resource { namespace, name, reason, message, detail, .. } = resource;

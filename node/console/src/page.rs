@@ -1,9 +1,9 @@
 //! The layout of all pages, and their building blocks.
 
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{self, IntoResponse, Response};
 use jiff::Timestamp;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::api::{Api, Failure};
 use crate::fleet::Resource;
@@ -14,7 +14,7 @@ pub(crate) struct Frame {
     /// Label of the search field.
     pub(crate) search: &'static str,
     /// The forms for writing. They come last, and only if the console may write.
-    pub(crate) forms: Markup,
+    pub(crate) forms: Html,
 }
 
 impl Frame {
@@ -28,9 +28,9 @@ pub(crate) fn page(
     title: &str,
     resource: Option<&Resource>,
     search: &Search,
-    content: &Markup,
+    content: &Html,
     frame: &Frame,
-) -> Markup {
+) -> Html {
     let path = resource.map_or_else(String::new, Resource::path);
     let body = html! {
         header.top {
@@ -66,11 +66,11 @@ pub(crate) fn page(
     document(title, &body)
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! { a.brand href="/" { img src="/assets/icon.svg" alt="" width="22" height="22"; "Quartet" } }
 }
 
-fn document(title: &str, body: &Markup) -> Markup {
+fn document(title: &str, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -89,7 +89,7 @@ fn document(title: &str, body: &Markup) -> Markup {
 }
 
 /// `next`: the page that follows the login.
-pub(crate) fn login(why: Option<&str>, next: &str) -> Markup {
+pub(crate) fn login(why: Option<&str>, next: &str) -> Html {
     let body = html! {
         main.login {
             img src="/assets/icon.svg" alt="" width="48" height="48";
@@ -118,32 +118,32 @@ pub(crate) fn failed(failure: &Failure) -> Response {
         header.top { (brand()) }
         main { h1 { (title) } (notice(failure)) p { a href="/" { "All resources" } } }
     };
-    (status, Html(document(title, &body).into_string())).into_response()
+    (status, response::Html(document(title, &body).into_string())).into_response()
 }
 
-pub(crate) fn notice(failure: &Failure) -> Markup {
+pub(crate) fn notice(failure: &Failure) -> Html {
     html! { p.notice.bad role="alert" { (failure.text()) } }
 }
 
 /// "Ready", or the reason why not.
-pub(crate) fn condition(resource: &Resource) -> Markup {
+pub(crate) fn condition(resource: &Resource) -> Html {
     state(resource.ready, if resource.ready { "Ready" } else { &resource.reason })
 }
 
 /// A label with a color.
-pub(crate) fn state(good: bool, word: &str) -> Markup {
+pub(crate) fn state(good: bool, word: &str) -> Html {
     html! { span.state.good[good].bad[!good] { (word) } }
 }
 
 /// A row of a table. Live updates find it by its key, so it must be unique in the table and name what the row shows.
 pub(crate) struct TableRow {
     key: String,
-    cells: Markup,
+    cells: Html,
     late: bool,
 }
 
 impl TableRow {
-    pub(crate) fn new(key: impl std::fmt::Display, cells: Markup) -> Self {
+    pub(crate) fn new(key: impl std::fmt::Display, cells: Html) -> Self {
         Self { key: key.to_string(), cells, late: false }
     }
 
@@ -154,7 +154,7 @@ impl TableRow {
 }
 
 /// A table. `empty` is shown if there are no rows.
-pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Markup {
+pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Html {
     html! {
         @if rows.is_empty() { p.quiet { (empty) } } @else {
             div.scroll data-more={ "Scroll to see all " (number(rows.len() as u64)) " rows" } {
@@ -173,7 +173,7 @@ pub(crate) fn nothing(what: &str, wanted: &str) -> String {
 }
 
 /// A row of key figures.
-pub(crate) fn figures(figures: &[(&str, String)]) -> Markup {
+pub(crate) fn figures(figures: &[(&str, String)]) -> Html {
     html! {
         dl.figures { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } }
     }
@@ -218,7 +218,7 @@ pub(crate) fn bytes(bytes: u64) -> String {
 }
 
 /// `200 of 1,000 locks`, if not all are shown.
-pub(crate) fn shown(shown: usize, all: u64, what: &str) -> Markup {
+pub(crate) fn shown(shown: usize, all: u64, what: &str) -> Html {
     html! {
         @if (shown as u64) < all {
             p.quiet { (number(shown as u64)) " of " (number(all)) " " (what) " are shown: use the search above." }

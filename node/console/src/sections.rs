@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ pub(crate) struct Section {
     pub(crate) title: &'static str,
     /// All else that its content depends on.
     pub(crate) key: String,
-    pub(crate) content: BoxFuture<'static, Result<Markup, Failure>>,
+    pub(crate) content: BoxFuture<'static, Result<Html, Failure>>,
 }
 
 /// The latest load of each section, by its ID and key.
@@ -43,12 +43,12 @@ struct SectionLoad {
     started_at: Instant,
     asked_at: Instant,
     /// The earlier content until the load ends, which closes the channel.
-    content: watch::Receiver<Markup>,
+    content: watch::Receiver<Html>,
 }
 
 impl Sections {
     /// `is_fresh`: load it now, because the user may have changed something.
-    pub(crate) async fn show(&self, section: Section, is_fresh: bool) -> Markup {
+    pub(crate) async fn show(&self, section: Section, is_fresh: bool) -> Html {
         let (id, title) = (section.id, section.title);
         let Some(mut load) = self.latest(section, is_fresh) else {
             let failure = Failure::Unavailable("Too many pages of this console are open.".into());
@@ -95,7 +95,7 @@ impl Sections {
 }
 
 /// The task ends at the latest when the section is forgotten, or after [`LOAD_TIMEOUT`].
-fn start(Section { id, title, content, .. }: Section, earlier: Markup) -> SectionLoad {
+fn start(Section { id, title, content, .. }: Section, earlier: Html) -> SectionLoad {
     let (sender, receiver) = watch::channel(earlier);
     tokio::spawn(async move {
         let loaded = tokio::select! {
@@ -108,7 +108,7 @@ fn start(Section { id, title, content, .. }: Section, earlier: Markup) -> Sectio
     SectionLoad { started_at: Instant::now(), asked_at: Instant::now(), content: receiver }
 }
 
-fn frame(id: &str, title: &str, text: &Markup) -> Markup {
+fn frame(id: &str, title: &str, text: &Html) -> Html {
     html! { section id=(id) { h2 { (title) } (text) } }
 }
 
@@ -138,8 +138,9 @@ mod tests {
                 sections.show(section("hangs", round, 3600), true),
                 sections.show(section("quick", round, 0), true)
             );
-            assert!(quick.0.contains(&format!("content {round}<")), "{}", quick.0);
-            shown.push(hanging.0);
+            let quick = quick.into_string();
+            assert!(quick.contains(&format!("content {round}<")), "{quick}");
+            shown.push(hanging.into_string());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
 
@@ -152,9 +153,9 @@ mod tests {
     async fn pages_share_a_load_but_get_no_old_content() {
         let sections = Sections::default();
         sections.show(section("one", 1, 0), false).await;
-        assert!(sections.show(section("one", 2, 0), false).await.0.contains("content 1"));
+        assert!(sections.show(section("one", 2, 0), false).await.into_string().contains("content 1"));
 
         tokio::time::sleep(UNUSED).await;
-        assert!(sections.show(section("one", 3, 1), false).await.0.contains("Loading"));
+        assert!(sections.show(section("one", 3, 1), false).await.into_string().contains("Loading"));
     }
 }

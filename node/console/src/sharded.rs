@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::database::ConsoleSession;
 use quartet_input::text::in_url;
 use serde::Serialize;
@@ -201,7 +201,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { forms, ..Frame::new("Search tables and rows") }
 }
 
-pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+pub(crate) async fn content(view: &View) -> Result<Html, Failure> {
     let sharded = detail!(view.resource, ShardedDatabase);
     let shards: Vec<_> = sharded.shards.iter().flat_map(instances).collect();
     let (queries, tables, routers, rows) = tokio::join!(
@@ -220,12 +220,12 @@ pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
     })
 }
 
-async fn queries(view: View) -> Result<Markup, Failure> {
+async fn queries(view: View) -> Result<Html, Failure> {
     let activity = in_time(activity::queries(detail!(view.resource, ShardedDatabase))).await?;
     Ok(statistics::queries(&activity.queries, &activity.silent))
 }
 
-async fn tables(view: View) -> Result<Markup, Failure> {
+async fn tables(view: View) -> Result<Html, Failure> {
     let sizes = in_time(activity::tables(&with_chosen_database(&view.resource, &view.search)?)).await;
     let databases = &view.resource.summary.databases;
     Ok(html! {
@@ -242,7 +242,7 @@ async fn tables(view: View) -> Result<Markup, Failure> {
     })
 }
 
-async fn routers(view: View) -> Result<Markup, Failure> {
+async fn routers(view: View) -> Result<Html, Failure> {
     Ok(routers::content(&routers::load(&view.api, &detail!(view.resource, ShardedDatabase).routers).await))
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::api::Failure;
@@ -81,7 +81,7 @@ fn blockers(sessions: &[RunningQuery]) -> BTreeSet<(String, String)> {
 }
 
 /// The largest tables come first. `wanted`: a part of their names, in lower case.
-pub(crate) fn tables(sizes: &[TableSize], wanted: &str) -> Markup {
+pub(crate) fn tables(sizes: &[TableSize], wanted: &str) -> Html {
     let shards: BTreeSet<u16> = sizes.iter().filter_map(|size| size.shard).collect();
     let mut tables = BTreeMap::<&str, Vec<&TableSize>>::new();
     for size in sizes.iter().filter(|size| size.table.to_lowercase().contains(wanted)) {
@@ -112,7 +112,7 @@ pub(crate) fn tables(sizes: &[TableSize], wanted: &str) -> Markup {
 }
 
 /// `queries`: in the order of [`by_urgency`]. `silent`: the servers whose queries are unknown.
-pub(crate) fn queries(queries: &[RunningQuery], silent: &[String]) -> Markup {
+pub(crate) fn queries(queries: &[RunningQuery], silent: &[String]) -> Html {
     let blockers = blockers(queries);
     let row = |query: &RunningQuery| {
         let RunningQuery { server, id, user, state, seconds, transaction_seconds, blocked_by, text, .. } =
@@ -130,7 +130,7 @@ pub(crate) fn queries(queries: &[RunningQuery], silent: &[String]) -> Markup {
                     @if blocked_by.len() > BLOCKERS { " and " (blocked_by.len() - BLOCKERS) " more" }
                 }
             }
-            @for age in [seconds, transaction_seconds] { td.number { (age.map(page::span).unwrap_or_default()) } }
+            @for age in [seconds, transaction_seconds] { td.number { (age.map_or_default(page::span)) } }
             td { code { (text) } }
         };
         TableRow::new(format!("{server} {id}"), cells)
@@ -172,7 +172,7 @@ mod tests {
             (listed.len(), &*listed[0].server, &*listed[0].id, &*listed[1].id),
             (201, "a", "0", "200")
         );
-        let shown = queries(&listed, &[]).0;
+        let shown = queries(&listed, &[]).into_string();
         assert!(shown.matches("blocks others").count() == 1 && shown.contains("100 of 201"), "{shown}");
     }
 
@@ -187,7 +187,7 @@ mod tests {
         ];
         let sizes =
             parts.map(|(table, shard, bytes)| TableSize { table: table.into(), shard: Some(shard), bytes });
-        let shown = tables(&sizes, "").0;
+        let shown = tables(&sizes, "").into_string();
         let places = ["Shard 1", ">locked<", "&lt;b&gt;", ">45 B<", ">25 B<", ">30 B<"]
             .map(|text| shown.find(text).unwrap());
         assert!(places.is_sorted(), "{shown}");

@@ -14,7 +14,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_SECURITY_P
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::storage::{
     FileEntry, FileList, LostFiles, NodeState, NodeStatus, QueueItem, QueueStatus, Recovered,
     ReplicationQueue, StoredFile, node_ordinal,
@@ -171,7 +171,7 @@ pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
     Frame { forms, ..Frame::new("Search by prefix") }
 }
 
-pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+pub(crate) async fn content(view: &View) -> Result<Html, Failure> {
     let (nodes, lost, queue, buckets, files) = tokio::join!(
         view.section("nodes", "Members", nodes_section(view.clone())),
         view.section("lost-files", "Lost files", lost_section(view.clone())),
@@ -182,25 +182,25 @@ pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
     Ok(html! { (nodes) (lost) (queue) (view.backups()) (buckets) (files) })
 }
 
-async fn nodes_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+async fn nodes_section(View { api, resource, .. }: View) -> Result<Html, Failure> {
     let seen = client(&api, &resource).await?.nodes().await?;
     Ok(nodes(&seen.nodes, &resource.name, &format!("/api{}", resource.path()), api.write))
 }
 
-async fn lost_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+async fn lost_section(View { api, resource, .. }: View) -> Result<Html, Failure> {
     Ok(lost(&client(&api, &resource).await?.lost_files().await?))
 }
 
-async fn queue_section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+async fn queue_section(View { api, resource, .. }: View) -> Result<Html, Failure> {
     Ok(queue(&client(&api, &resource).await?.replication_queue(None).await?))
 }
 
-async fn files_section(View { api, resource, search, .. }: View) -> Result<Markup, Failure> {
+async fn files_section(View { api, resource, search, .. }: View) -> Result<Html, Failure> {
     let list = list_files(&client(&api, &resource).await?, &search).await?;
     Ok(files(&list, &resource.path(), &search, api.write))
 }
 
-fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup {
+fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Html {
     let row = |node: &NodeStatus| {
         let up = node.status == NodeState::Up;
         let total = node.total_bytes.max(1);
@@ -229,7 +229,7 @@ fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup
     html! { section #nodes { h2 { "Members" } (table(heads, &rows, "There are no members.")) output {} } }
 }
 
-fn files(list: &FileList, page: &str, search: &Search, write: bool) -> Markup {
+fn files(list: &FileList, page: &str, search: &Search, write: bool) -> Html {
     let row = |file: &FileEntry| {
         let url = format!("/api{page}/files/{}", file.file_key);
         let cells = html! {
@@ -262,7 +262,7 @@ fn files(list: &FileList, page: &str, search: &Search, write: bool) -> Markup {
     }
 }
 
-fn lost(lost: &LostFiles) -> Markup {
+fn lost(lost: &LostFiles) -> Html {
     let row = |file: &FileEntry| {
         let cells = html! {
             td { (file.original_filename) }
@@ -283,7 +283,7 @@ fn lost(lost: &LostFiles) -> Markup {
     }
 }
 
-fn queue(queue: &ReplicationQueue) -> Markup {
+fn queue(queue: &ReplicationQueue) -> Html {
     let row = |item: &QueueItem| {
         let status = match item.status {
             QueueStatus::Pending | QueueStatus::Failed if item.source_node.is_some() => "IN_PROGRESS",
@@ -320,8 +320,9 @@ mod tests {
 
     const TIME: &str = "2026-01-01T00:00:00Z";
 
-    fn has_all(markup: &Markup, parts: &[&str]) {
-        assert!(parts.iter().all(|part| markup.0.contains(part)), "{}", markup.0);
+    fn has_all(markup: &Html, parts: &[&str]) {
+        let text = markup.clone().into_string();
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
     }
 
     #[test]
@@ -345,6 +346,6 @@ mod tests {
         let file: Value = json!({"file_key": Uuid::nil(), "original_filename": "s3://b/<k>", "size_bytes": 1,
             "checksum_sha256": "", "created_at": TIME, "replicas": 0, "nodes": []});
         has_all(&lost(&from_value(json!({"files": [file], "total": 1})).unwrap()), &["s3://b/&lt;k&gt;"]);
-        assert_eq!(lost(&LostFiles::default()).0, "");
+        assert_eq!(lost(&LostFiles::default()).into_string(), "");
     }
 }

@@ -1,7 +1,7 @@
 //! The top of each resource's page: its health and what to do, how full it is, its last backup, and how to connect.
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::api::{Api, Failure, TIMEOUT};
 use crate::fleet::{Backups, Detail, Endpoint, LongWork, Member, Members, Notice, Resource, Usage};
@@ -21,7 +21,7 @@ const STORAGE_LIMITS: &[Limit] = &[
 const HIGH_PERCENT: u64 = 80;
 
 /// The state of a resource, and each problem with what to do.
-pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Markup {
+pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Html {
     html! {
         div #health {
             @if let Some(stale) = stale { p.notice.warn.outdated { "The state of the resource may be outdated: " (stale) } }
@@ -43,7 +43,7 @@ pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Markup {
     }
 }
 
-fn running(task: &LongWork) -> Markup {
+fn running(task: &LongWork) -> Html {
     html! {
         p {
             b { (task.task) } " on " (task.pod) " "
@@ -58,7 +58,7 @@ fn running(task: &LongWork) -> Markup {
     }
 }
 
-pub(crate) async fn cards(view: &View) -> Markup {
+pub(crate) async fn cards(view: &View) -> Html {
     let resource = &view.resource;
     let fullness = view.section("fullness", "How full", fullness(view.clone())).await;
     html! {
@@ -78,7 +78,7 @@ pub(crate) async fn cards(view: &View) -> Markup {
     }
 }
 
-async fn fullness(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+async fn fullness(View { api, resource, .. }: View) -> Result<Html, Failure> {
     let usage = match &resource.detail {
         Detail::SyncCluster(cluster) => measure(&api, cluster, SYNC_LIMITS).await,
         Detail::StorageCluster(cluster) => measure(&api, cluster, STORAGE_LIMITS).await,
@@ -109,7 +109,7 @@ fn usage(limits: &[Limit], member: &str, metrics: &str) -> Vec<Usage> {
 }
 
 /// Shows the member that is closest to each limit.
-fn fullest(usage: &[Usage]) -> Markup {
+fn fullest(usage: &[Usage]) -> Html {
     let mut fullest: Vec<&Usage> = Vec::new();
     for one in usage {
         match fullest.iter_mut().find(|known| known.what == one.what) {
@@ -129,7 +129,7 @@ fn fullest(usage: &[Usage]) -> Markup {
     }
 }
 
-fn last_backup(backups: Option<&Backups>) -> Markup {
+fn last_backup(backups: Option<&Backups>) -> Html {
     let Some(backups) = backups else {
         return html! { p { "None: " code { "spec.backup" } " is not set." } };
     };
@@ -146,7 +146,7 @@ fn last_backup(backups: Option<&Backups>) -> Markup {
 }
 
 /// Renders code, and names the page behind each link. The console does not know where the manual is published.
-fn markdown(text: &str) -> Markup {
+fn markdown(text: &str) -> Html {
     let mut pieces = text.split("](");
     let mut plain = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -167,9 +167,9 @@ mod tests {
         let of = |member, used| {
             usage(SYNC_LIMITS, member, &format!("state_bytes {used}\nstate_capacity_bytes 200\n"))
         };
-        let shown = fullest(&[of("a", 20), of("b", 170), of("c", 40)].concat()).0;
+        let shown = fullest(&[of("a", 20), of("b", 170), of("c", 40)].concat()).into_string();
         assert!(shown.contains("85 %") && shown.contains("on b") && !shown.contains("on a"), "{shown}");
-        assert!(fullest(&usage(SYNC_LIMITS, "a", "")).0.contains("Unknown"));
+        assert!(fullest(&usage(SYNC_LIMITS, "a", "")).into_string().contains("Unknown"));
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
                 bytes: Some(5),
                 total_bytes,
             })
-            .0
+            .into_string()
         };
         assert!(shown(Some(20)).contains(r#"on shop-0 <progress value="5" max="20""#));
         assert!(shown(None).contains("so far") && !shown(None).contains("<progress"));
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn advice_names_the_pages_of_the_manual() {
-        let shown = markdown("Set `a[].<b>`, or see [Ports](security.md#ports).").0;
+        let shown = markdown("Set `a[].<b>`, or see [Ports](security.md#ports).").into_string();
         assert_eq!(shown, "Set <code>a[].&lt;b&gt;</code>, or see Ports (docs/security.md#ports).");
     }
 }

@@ -15,7 +15,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::SyncClient;
 use quartet_client::lock::{LockStatus, Mode};
 use quartet_client::queue::QueueStatus;
@@ -77,8 +77,8 @@ async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups
         queues::read(&api, cluster, "")
     );
     let problem = locks.as_ref().err().or(queues.as_ref().err()).map(|failure| failure.text().to_owned());
-    let locks = locks.map(|list| list.items).unwrap_or_default();
-    let queues = queues.map(|list| list.items).unwrap_or_default();
+    let locks = locks.map_or_default(|list| list.items);
+    let queues = queues.map_or_default(|list| list.items);
     let page = PageData { members, locks, queues, queue_load, figures, problem };
     Ok(Json(WithBackups { page, backups: resource.backups }))
 }
@@ -94,7 +94,7 @@ async fn forward(
 ) -> Result<Response, Failure> {
     let members = detail!(resource, SyncCluster);
     let path = forms::encoded_path(&method, &path)?;
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    let query = query.map_or_default(|query| format!("?{query}"));
     let http = api.http_of(members)?;
     // Tries the next member only if the request was not sent.
     for member in &members.members {
@@ -143,7 +143,7 @@ async fn ask_all(api: &Api, cluster: &Members) -> (Vec<SeenMember>, BTreeMap<Str
             url: member.url.clone(),
             ready: status.is_ok_and(|status| status.ready),
             version: status.ok().map(|status| status.version.clone()),
-            leads: status.ok().map(|status| leader_of(status.member)).unwrap_or_default(),
+            leads: status.ok().map_or_default(|status| leader_of(status.member)),
             problem: status.err().cloned(),
         }
     });
@@ -202,7 +202,7 @@ fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
     }
 }
 
-pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
+pub(crate) async fn content(view: &View) -> Result<Html, Failure> {
     let (members, queues, locks) = tokio::join!(
         view.section("members", "Members", figures_and_members(view.clone())),
         view.searched_section("queues", "Queues", queues::section(view.clone())),
@@ -211,7 +211,7 @@ pub(crate) async fn content(view: &View) -> Result<Markup, Failure> {
     Ok(html! { (members) (view.backups()) (queues) (locks) })
 }
 
-async fn figures_and_members(view: View) -> Result<Markup, Failure> {
+async fn figures_and_members(view: View) -> Result<Html, Failure> {
     let (seen, sums) = ask_all(&view.api, detail!(view.resource, SyncCluster)).await;
     let of = |name: &str| sums.get(name).copied().unwrap_or_default();
     let share = |part: &str, rest: &str| {
@@ -234,7 +234,7 @@ async fn figures_and_members(view: View) -> Result<Markup, Failure> {
     })
 }
 
-fn members(members: &[SeenMember]) -> Markup {
+fn members(members: &[SeenMember]) -> Html {
     let row = |member: &SeenMember| {
         let word = if member.ready { "ready" } else { member.problem.as_deref().unwrap_or("not ready") };
         let leads: Vec<_> = member.leads.iter().map(u16::to_string).collect();
@@ -250,7 +250,7 @@ fn members(members: &[SeenMember]) -> Markup {
     html! { section #members { h2 { "Members" } (table(&["Member", "State", "Partitions led", "Version"], &rows, "There are no members.")) } }
 }
 
-async fn locks(view: View) -> Result<Markup, Failure> {
+async fn locks(view: View) -> Result<Html, Failure> {
     let wanted = view.search.q.trim();
     let locks = read_locks(&view.api, detail!(view.resource, SyncCluster), wanted).await?;
     let found: Vec<_> = locks.items.iter().filter(|lock| contains(&lock.resource, wanted)).collect();

@@ -272,7 +272,7 @@ impl Source {
     async fn chunk(&mut self, number: u64, length: usize) -> Result<Bytes, ReadError> {
         let chunk = match self {
             Self::Local(block, last) => {
-                let used = std::mem::take(last).try_into_mut().map(Vec::from).unwrap_or_default();
+                let used = std::mem::take(last).try_into_mut().map_or_default(Vec::from);
                 *last = block.chunk_into(used, number).await?.into();
                 last.clone()
             }

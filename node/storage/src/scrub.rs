@@ -170,7 +170,7 @@ async fn held(
     after: Option<Uuid>,
     until: Uuid,
 ) -> Result<(Vec<File>, Option<Uuid>), NamingError> {
-    let (after, until) = (after.map(Vec::from).unwrap_or_default(), until.into());
+    let (after, until) = (after.map_or_default(Vec::from), until.into());
     let query = query::Kind::Held(Held { node: storage.view.node.into(), after, until });
     let found = storage.names.records(query).await?.ok_or_else(unexpected_answer)?;
     let last = Uuid::from_slice(&found.last).ok().filter(|_| found.more);

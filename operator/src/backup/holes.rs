@@ -42,7 +42,7 @@ pub(super) fn set_restorable_until(
 
 /// `failure`: what else is wrong, such as the error of the backup that should pass the hole.
 pub(super) fn message(Hole { object, until }: &Hole, failure: Option<&str>) -> String {
-    let failure = failure.map(|failure| format!(" {failure}")).unwrap_or_default();
+    let failure = failure.map_or_default(|failure| format!(" {failure}"));
     format!("{object} is missing in the archive. Times after {} need a new backup.{failure}", time(*until).0)
 }
 

@@ -124,8 +124,7 @@ impl Seen {
                 member.checked_backups(Some(ordinal) == checker).await
             };
             let answers = ask_each(ctx, view.members, ask).await;
-            self.checks =
-                checker.and_then(|it| answers.get(&it)).map(|it| it.checks.clone()).unwrap_or_default();
+            self.checks = checker.and_then(|it| answers.get(&it)).map_or_default(|it| it.checks.clone());
             self.reports = Some(answers);
             Box::pin(self.ask_standby(ctx, view)).await;
         }

@@ -62,7 +62,7 @@ pub(super) fn bucket(
     if secret.is_none() && !spec.secret_ref.is_absent() {
         return Err(wrong(Reason::SecretNotFound, "not found".into()));
     }
-    let files = secret.map(Files::of).unwrap_or_default();
+    let files = secret.map_or_default(Files::of);
     let optional = |key: &str| match files.get(key).map(str::trim) {
         Some(word) if !word.bytes().all(|byte| byte.is_ascii_graphic()) => {
             Err(wrong(Reason::SecretInvalid, format!("has spaces or other than ASCII characters in {key}")))
@@ -106,7 +106,7 @@ pub(super) fn bucket(
         return Err(wrong(Reason::SecretInvalid, why.into()));
     }
 
-    let metadata = secret.map(|it| it.metadata.clone()).unwrap_or_default();
+    let metadata = secret.map_or_default(|it| it.metadata.clone());
     let addressing = if is_virtual { " virtualHost" } else { "" };
     let revision = format!("{bucket:?} {:?} {:?}{addressing}", metadata.uid, metadata.resource_version);
     Ok((bucket, revision))
@@ -174,7 +174,7 @@ pub(super) fn add<Call>(
 
     let extended = OptionsFile {
         backup: target,
-        restore: view.restore().map(|spec| options::style(&spec.s3)).unwrap_or_default(),
+        restore: view.restore().map_or_default(|spec| options::style(&spec.s3)),
     };
     let files = [
         (BACKUP_FILE, backup_file),

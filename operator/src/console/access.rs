@@ -38,7 +38,7 @@ impl Key {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part);
         }
-        Some(format!("{:x}", hash.finalize()))
+        Some(hex::encode(hash.finalize()))
     }
 }
 

@@ -32,7 +32,7 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
         name: obj.name_any(),
         ready: ready.is_some_and(|ready| ready["status"] == "True"),
         reason: ready.map_or_else(|| "Unobserved".to_owned(), |ready| text(&ready["reason"])),
-        message: ready.map(|ready| text(&ready["message"])).unwrap_or_default(),
+        message: ready.map_or_default(|ready| text(&ready["message"])),
         members: text(&status["memberSummary"]),
         version: text(&status["version"]),
         created_at: obj.creation_timestamp().map(|created| created.0),
@@ -147,7 +147,7 @@ pub(super) fn of_galera(obj: &GaleraCluster, key: &Key, write: bool) -> Shown {
         message: member.message.clone(),
     };
     let detail = Galera {
-        members: status.map(|status| status.members.iter().map(member).collect()).unwrap_or_default(),
+        members: status.map_or_default(|status| status.members.iter().map(member).collect()),
         writer: status.and_then(|status| status.primary.clone()),
         // Exists only if the console may write.
         database: database(
@@ -186,7 +186,7 @@ pub(super) fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
     let namespace = obj.namespace().unwrap_or_default();
     let detail = Sharded {
         routers: pods("http", &routers, &namespace, spec.router.replicas, sharded_database::TOPOLOGY_PORT),
-        shards: status.map(|status| status.shards.iter().map(shard).collect()).unwrap_or_default(),
+        shards: status.map_or_default(|status| status.shards.iter().map(shard).collect()),
         table: spec.sharding.first().map(|it| Table { name: it.table.clone(), column: it.column.clone() }),
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),
         reads_from_replicas: spec.reads.from == ReadsFrom::Replica,

@@ -127,7 +127,7 @@ fn items<'a>(object: &'a Value, list: &str) -> &'a [Value] {
 }
 
 fn items_mut<'a>(object: &'a mut Value, list: &str) -> &'a mut [Value] {
-    object.get_mut(list).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+    object.get_mut(list).and_then(Value::as_array_mut).map_or_default(Vec::as_mut_slice)
 }
 
 /// An empty list is left out, as the kinds' types do it.

@@ -149,7 +149,7 @@ impl Cache {
 
     /// Returns the answers that [`Self::get`] has given.
     pub(super) fn take_used(&self) -> Used {
-        self.used.as_deref().map(|used| std::mem::take(&mut *lock(used))).unwrap_or_default()
+        self.used.as_deref().map_or_default(|used| std::mem::take(&mut *lock(used)))
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Answer> {

@@ -94,7 +94,7 @@ impl Refusal {
 
 impl From<kube::core::Status> for Refusal {
     fn from(status: kube::core::Status) -> Self {
-        let causes = status.details.map(|details| details.causes).unwrap_or_default();
+        let causes = status.details.map_or_default(|details| details.causes);
         let fields = causes.into_iter().map(|cause| (cause.field, cause.message)).collect();
         Self { message: status.message, fields }
     }

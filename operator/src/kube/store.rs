@@ -124,7 +124,7 @@ async fn fetch(ctx: &Context, key: &Key) -> Result<(Vec<DynamicObject>, Answer),
             let (what, params) = (format!("list {kind} {labels}"), ListParams::default().labels(labels));
             let (what, list) = (what.trim_end(), api.list(&params));
             if lists_resources {
-                request_optional(what, list).await?.map(|list| list.items).unwrap_or_default()
+                request_optional(what, list).await?.map_or_default(|list| list.items)
             } else {
                 request(what, list).await?.items
             }

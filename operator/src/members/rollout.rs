@@ -158,7 +158,7 @@ pub fn remaining_rollout(deployment: &Deployment) -> Option<String> {
         let failure = conditions.find(|it| it.type_ == "ReplicaFailure").and_then(|it| it.message.as_ref());
         Some(format!(
             "{updated} of {wanted} are updated{}",
-            failure.map(|why| format!(" ({why})")).unwrap_or_default()
+            failure.map_or_default(|why| format!(" ({why})"))
         ))
     } else if old > 0 {
         Some(format!("{old} old ones are still running"))

@@ -111,7 +111,7 @@ async fn forbids_the_check(ctx: &Context, refusal: &str, old: &Pod) -> bool {
 
 /// The pod that the StatefulSet would create in place of this one.
 fn replacement(set: &StatefulSet, old: &Pod) -> Pod {
-    let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
+    let template = set.spec.as_ref().map_or_default(|spec| spec.template.clone());
     let mut spec = template.spec.unwrap_or_default();
     let claim_name = format!("{}-{}", names::VOLUME, old.name_any());
     spec.volumes.get_or_insert_default().push(Volume {

@@ -81,7 +81,7 @@ pub(super) fn next(
 ) -> Result<Next, Error> {
     let (parent, wanted) = (&secured.parent, mode::wanted(secured.tls));
     let stored = seen.own.get(&names::ca_key(&parent.name));
-    let of_authority = stored.map(Files::of).unwrap_or_default();
+    let of_authority = stored.map_or_default(Files::of);
     let live = secured.live();
     let before = modes(live.as_ref(), &of_authority, wanted);
     let live = live.unwrap_or_default();

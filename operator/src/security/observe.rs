@@ -62,7 +62,7 @@ impl Seen {
         let mut behind = Vec::new();
         for members in &secured.members {
             let answers = ask_all(ctx, members, |member| async move { member.security().await }).await;
-            let set = members.stateful_set.as_ref().map(ResourceExt::name_any).unwrap_or_default();
+            let set = members.stateful_set.as_ref().map_or_default(ResourceExt::name_any);
             let count = members.pods.keys().map(|last| last + 1).chain(members.live_replicas()).max();
             let is_behind = |ordinal: &u16| answers.get(ordinal).is_none_or(|it| it.revision != revision);
             behind.extend(

@@ -59,7 +59,7 @@ impl World {
     }
 
     fn files(&self, name: &str) -> Files {
-        self.secrets.get(name).map(Files::of).unwrap_or_default()
+        self.secrets.get(name).map_or_default(Files::of)
     }
 
     /// Returns the faults, and the reason of the plan.

@@ -23,7 +23,7 @@ use crate::{
 const KEY: &str = "token";
 
 pub(super) fn wanted(secured: &Secured<'_>) -> Vec<AuthToken> {
-    secured.auth.as_ref().map(|auth| Auth::tokens_of(auth.spec)).unwrap_or_default()
+    secured.auth.as_ref().map_or_default(|auth| Auth::tokens_of(auth.spec))
 }
 
 /// The tokens that the members have now.

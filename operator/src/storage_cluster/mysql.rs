@@ -145,7 +145,7 @@ impl Target {
                 );
             }
         };
-        let error = copy.error.as_ref().map(|error| format!(" Last error: {error}")).unwrap_or_default();
+        let error = copy.error.as_ref().map_or_default(|error| format!(" Last error: {error}"));
         is(Status::False, Reason::MysqlBehind, format!("{state}{error}"))
     }
 }

@@ -168,7 +168,7 @@ impl Kind for SyncClusters {
         warn_of_durable_keys(seen, &mut observed);
         let generation = obj.metadata.generation;
         let last: Vec<_> = before.members.into_iter().map(|last| (last.incarnation, last.version)).collect();
-        let now = view.map(|view| Members::new(&view, &last, obj.spec.replicas)).unwrap_or_default();
+        let now = view.map_or_default(|view| Members::new(&view, &last, obj.spec.replicas));
         SyncClusterStatus {
             tls: security::status(&seen.members),
             open: Self::secured(obj, seen).is_some_and(|secured| secured.is_open()),

@@ -148,7 +148,7 @@ fn take(value: &mut Value, path: &str) -> Vec<Value> {
             items.iter_mut().flat_map(|item| take(item, rest)).collect()
         }
         (Some((field, rest)), Value::Object(fields)) => {
-            fields.get_mut(field).map(|inner| take(inner, rest)).unwrap_or_default()
+            fields.get_mut(field).map_or_default(|inner| take(inner, rest))
         }
         _ => Vec::new(),
     }

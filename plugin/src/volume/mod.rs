@@ -111,7 +111,7 @@ async fn consequences(resource: &Resource, pod: &str) -> Result<String> {
 
     if resource.kind == Kind::Storage {
         let copies = resource.spec::<StorageClusterSpec>()?.copies;
-        let setting = copies.map(|copies| format!("; spec.copies is {copies}")).unwrap_or_default();
+        let setting = copies.map_or_default(|copies| format!("; spec.copies is {copies}"));
         lines.push(format!("Files without another copy will be missing{setting}."));
     }
     if !resource.is_ready() {

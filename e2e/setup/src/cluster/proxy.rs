@@ -26,7 +26,7 @@ pub(super) fn set(
     let is_direct = exceptions.trim() == "*" || config.cluster_url.host().is_some_and(is_loopback);
 
     let from_environment = first(["HTTPS_PROXY", "https_proxy"]).filter(|proxy| {
-        let matcher = Matcher::builder().https(proxy).no(&exceptions).build();
+        let matcher = Matcher::builder().https(proxy).no(&exceptions).build_lossy();
         !is_direct && matcher.intercept(&config.cluster_url).is_some()
     });
 

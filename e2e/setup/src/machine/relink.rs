@@ -1,7 +1,8 @@
 //! Links the unoptimized programs again, statically, for the images. So `cargo run`, the unit tests and the cluster share
 //! one compilation. Cargo can pass flags to a last crate only if it selects other features, and so compiles much again.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -28,20 +29,25 @@ pub(super) async fn build(paths: &Paths) -> Result<PathBuf> {
     build(cargo_in_background(paths)).with_progress(&log).await?;
     let messages = build(cargo(paths)).arg("--message-format=json").text().await?;
     let artifacts = messages.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    let field = |name: &str, pointer: &str| {
-        let artifact = artifacts.iter().find(|artifact| artifact["target"]["name"] == name);
-        let text = artifact.and_then(|artifact| artifact.pointer(pointer)?.as_str());
-        text.with_context(|| format!("cargo reports no {pointer} for {name}"))
+    let artifact = |name: &str| {
+        let found = artifacts.iter().find(|artifact| artifact["target"]["name"] == name);
+        found.with_context(|| format!("cargo reports no {name}"))
     };
+    // Cargo gives each crate a folder of its own.
+    let crate_folders: BTreeSet<_> = artifacts.iter().flat_map(files).filter_map(Path::parent).collect();
+
     let folder = paths.cargo_target().join("debug/static");
     std::fs::create_dir_all(&folder)?;
     for program in PROGRAMS {
+        let target = &artifact(program)?["target"];
+        let field = |name: &str| target[name].as_str().with_context(|| format!("{program} has no {name}"));
         let mut rustc = Command::new("rustc")
-            .args([field(program, "/target/src_path")?, "--edition", field(program, "/target/edition")?])
-            .args(["-Ctarget-feature=+crt-static", "-Cstrip=symbols", "-L"])
-            .arg(paths.cargo_target().join("debug/deps"));
+            .args([field("src_path")?, "--edition", field("edition")?])
+            .args(["-Ctarget-feature=+crt-static", "-Cstrip=symbols"])
+            .args(crate_folders.iter().map(|folder| format!("-Ldependency={}", folder.display())));
         for library in [&program.replace('-', "_"), "mimalloc"] {
-            rustc = rustc.arg(format!("--extern={library}={}", field(library, "/filenames/0")?));
+            rustc = rustc
+                .args(files(artifact(library)?).map(|file| format!("--extern={library}={}", file.display())));
         }
         rustc
             .arg("-o")
@@ -52,4 +58,8 @@ pub(super) async fn build(paths: &Paths) -> Result<PathBuf> {
             .await?;
     }
     Ok(folder)
+}
+
+fn files(artifact: &Value) -> impl Iterator<Item = &Path> {
+    artifact["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Path::new)
 }

@@ -66,17 +66,29 @@ fn take_over(target: &Path, checkout: &Path, own: &Range<Option<SystemTime>>) ->
         .into_iter()
         .flat_map(|profile| [profile.to_owned(), format!("{TARGET}/{profile}")])
     {
-        let Ok(built) = std::fs::read_dir(target.join(profile).join(".fingerprint")) else { continue };
-        for entry in built {
-            let entry = entry.context("read cargo's fingerprints")?;
-            if entry.file_name().to_string_lossy().starts_with(CRATE_PREFIX)
-                && !own.contains(&modified(&entry.path().join("invoked.timestamp")))
-            {
-                std::fs::remove_dir_all(entry.path()).context("remove a fingerprint of another checkout")?;
+        for fingerprint in fingerprints(&target.join(profile)).context("read cargo's fingerprints")? {
+            if !own.contains(&modified(&fingerprint.join("invoked.timestamp"))) {
+                std::fs::remove_dir_all(fingerprint).context("remove a fingerprint of another checkout")?;
             }
         }
     }
     stamp::write(&owner, &checkout)
+}
+
+/// The folders `build/PACKAGE/HASH/fingerprint` of Quartet's crates, in the build output of one profile.
+fn fingerprints(profile: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    let Ok(packages) = std::fs::read_dir(profile.join("build")) else { return Ok(found) };
+    for package in packages {
+        let package = package?;
+        if package.file_name().to_string_lossy().starts_with(CRATE_PREFIX) {
+            for build in std::fs::read_dir(package.path())? {
+                found.push(build?.path().join("fingerprint"));
+            }
+        }
+    }
+    found.retain(|fingerprint| fingerprint.exists());
+    Ok(found)
 }
 
 /// Installs clippy and rustfmt, which some toolchains lack.
@@ -161,8 +173,8 @@ mod tests {
     #[test]
     fn another_checkout_rebuilds_only_quartets_crates() {
         let target = std::env::temp_dir().join(format!("quartet-target-{}", std::process::id()));
-        let prints = target.join("debug/.fingerprint");
-        let (ours, others) = (prints.join("quartet-raft-1"), prints.join("tokio-1"));
+        let ours = target.join("debug/build/quartet-raft/1/fingerprint");
+        let others = target.join("debug/build/tokio/1/fingerprint");
         let build = || [&ours, &others].map(|path| std::fs::create_dir_all(path).unwrap());
         build();
         take_over(&target, Path::new("/one"), &(None..None)).unwrap();

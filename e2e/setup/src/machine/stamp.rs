@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 
 /// The digest of all inputs in order. Includes their lengths, so that `ab, c` differs from `a, bc`.
@@ -13,7 +14,7 @@ pub fn digest<I: IntoIterator<Item = T>, T: AsRef<[u8]>>(inputs: I) -> String {
         hash.update((bytes.len() as u64).to_le_bytes());
         hash.update(bytes);
     }
-    format!("{:x}", hash.finalize())
+    hex::encode(hash.finalize())
 }
 
 /// Short enough for an image tag.
@@ -23,9 +24,9 @@ pub fn short(digest: &str) -> &str {
 
 pub fn digest_of_file(path: &Path) -> Result<String> {
     let mut file = std::fs::File::open(path).with_context(|| format!("open {}", path.display()))?;
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     std::io::copy(&mut file, &mut hash).with_context(|| format!("read {}", path.display()))?;
-    Ok(format!("{:x}", hash.finalize()))
+    Ok(hex::encode(hash.0.finalize()))
 }
 
 pub fn matches(stamp: &Path, digest: &str) -> bool {

@@ -68,8 +68,8 @@ const TOOLS: &[Tool] = &[
     released("kube-controller-manager", Need::Everything, "kubernetes-server=1.34.3"),
     released("kube-scheduler", Need::Everything, "kubernetes-server=1.34.3"),
     released("coredns", Need::Everything, "coredns=1.8.4"),
-    released("node", Need::Clients, "nodejs=24"),
-    released("npm", Need::Clients, "nodejs=24"),
+    released("node", Need::Clients, "nodejs=26"),
+    released("npm", Need::Clients, "nodejs=26"),
     released("locust", Need::Clients, "locust=2.43.3"),
     released("openapi-spec-validator", Need::Clients, "openapi-spec-validator=0.8.4"),
     released("actionlint", Need::Clients, "actionlint=1.7.12"),
@@ -80,7 +80,7 @@ const TOOLS: &[Tool] = &[
     released("garage", Need::Only("garage"), "garage=2.2.0"),
     released("weed", Need::Only("weed"), "seaweedfs=4.18"),
     released("redis-server", Need::Only("redis-server"), "redis-server=8.8.0"),
-    // Needs Go 1.26. Before 2.15 it syncs each message by itself, and Debian's cannot sync before it acknowledges.
+    // Before 2.15 it syncs each message by itself, and Debian's cannot sync before it acknowledges.
     compiled("nats-server", Need::Only("nats-server"), "github.com/nats-io/nats-server/v2", "v2.15.3"),
     compiled("etcd", Need::Only("etcd"), "go.etcd.io/etcd/server/v3", "v3.7.5"),
     compiled(POLICIES, Need::Only(POLICIES), "sigs.k8s.io/kube-network-policies/cmd", "v0.8.0"),
@@ -134,7 +134,7 @@ pub async fn ensure(paths: &Paths, progress: &Progress, need: Need) -> Result<Ve
 pub fn unavailable(paths: &Paths, need: Need) -> Vec<(&'static str, &'static str)> {
     let lacks = |tool: &Tool| match tool.source {
         Source::Released(_) => (!INSTALLERS.into_iter().any(in_path)).then_some("micromamba"),
-        Source::Compiled { .. } => (!in_path("go")).then_some("Go 1.25"),
+        Source::Compiled { .. } => (!in_path("go")).then_some("Go 1.27"),
     };
     missing(paths, need).into_iter().filter_map(|tool| Some((tool.name, lacks(tool)?))).collect()
 }
@@ -199,7 +199,7 @@ async fn install(paths: &Paths, progress: &Progress, missing: &[&Tool]) -> Resul
 
 async fn compile(paths: &Paths, tool: &Tool, package: &str, version: &str) -> Result<()> {
     if !in_path("go") {
-        bail!("Go 1.25 or newer not found in PATH");
+        bail!("Go 1.27 or newer not found in PATH");
     }
     let dir = paths.go_modules().join(tool.name);
     let log = paths.logs().join(format!("go-{}.log", tool.name));
@@ -238,7 +238,7 @@ fn go(dir: &Path, args: &[&str]) -> Command {
 fn start_module(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     std::fs::remove_file(dir.join("go.sum")).ok();
-    std::fs::write(dir.join("go.mod"), "module quartet.dev/tools\n\ngo 1.25.0\n").context("write go.mod")
+    std::fs::write(dir.join("go.mod"), "module quartet.dev/tools\n\ngo 1.27.0\n").context("write go.mod")
 }
 
 #[cfg(test)]

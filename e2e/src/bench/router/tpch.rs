@@ -34,6 +34,8 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
     packages::install(paths, &[("psql", "postgresql"), ("pip3", "python3-pip")]).await?;
     let node = settings::node(progress, rust::installed_node(paths)).await?;
     in_folder(async |folder| {
+        // DuckDB has no build for a later Python.
+        std::fs::write(folder.join(".python-version"), "3.14\n")?;
         let python = || Command::new("python3").dir(folder).env("PYTHONPATH", "packages").deadline(DEADLINE);
         python().args(["-m", "pip", "install", "--target", "packages"]).args(PACKAGES).text().await?;
         python().args(["-c", include_str!("tpch.py"), &scale.to_string()]).text().await?;

@@ -129,7 +129,7 @@ impl Body {
     }
 
     pub(super) fn of(bytes: Vec<u8>) -> Self {
-        Self { sha256: format!("{:x}", Sha256::digest(&bytes)), bytes }
+        Self { sha256: hex::encode(Sha256::digest(&bytes)), bytes }
     }
 
     fn unsigned(bytes: Vec<u8>) -> Self {

@@ -93,7 +93,7 @@ pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut 
 
 /// The names of the added fields, at any depth.
 fn new_fields<'a>(old: &Value, new: &'a Value) -> Vec<&'a str> {
-    let mut names = new.get("items").map(|items| new_fields(&old["items"], items)).unwrap_or_default();
+    let mut names = new.get("items").map_or_default(|items| new_fields(&old["items"], items));
     for (name, field) in new["properties"].as_object().into_iter().flatten() {
         names.extend(old["properties"].get(name).map_or(vec![name.as_str()], |was| new_fields(was, field)));
     }

@@ -181,7 +181,7 @@ impl Life {
         let staging = self.bucket.other_namespace(&self.stage).await?;
         let kubectl = Kubectl::for_stage(&Paths::find()?, &self.stage).await?;
         let (kind, namespace) = (S::Kind::title(), &staging.namespace);
-        let time = time.map(|time| format!("--time {time}")).unwrap_or_default();
+        let time = time.map_or_default(|time| format!("--time {time}"));
         let restore = format!("kubectl quartet restore {kind}/{NAME} --to {namespace}/{NAME} {time}");
         println!("    {}", kubectl.shell(&restore).await?.trim());
 

@@ -111,7 +111,7 @@ impl Console {
             Ok(())
         });
         let address = local(SocketAddr::new(listen.ip(), port));
-        let token = token.map(|token| format!("\n  token: {token}")).unwrap_or_default();
+        let token = token.map_or_default(|token| format!("\n  token: {token}"));
         started.ready.push(async move { Ok(format!("Console: http://{address}{token}")) }.boxed());
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Shown {
 
     /// A cluster with HTTP members.
     pub(super) fn members(name: &str, members: Vec<Member>, detail: fn(Members) -> Detail) -> Self {
-        let clients = members.first().map(|member| member.url.clone()).unwrap_or_default();
+        let clients = members.first().map_or_default(|member| member.url.clone());
         Self::new(
             name,
             detail(Members { clients, members, credentials: quartet_client::Credentials::default() }),
@@ -188,7 +188,7 @@ impl Shown {
         let table = table.map(|table| Table { name: table.table.clone(), column: table.column.clone() });
         let apply_delay_ms = spec.apply_delay_ms();
         let reads_from_replicas = settings.reads.from == Source::Replica;
-        let topology = access.members.first().map(|member| format!("http://{member}")).unwrap_or_default();
+        let topology = access.members.first().map_or_default(|member| format!("http://{member}"));
         let routers = vec![Member { name: format!("{}-router-0", spec.name), url: topology.clone() }];
         let detail =
             Sharded { shards: Vec::new(), routers, table, apply_delay_ms, reads_from_replicas, database };

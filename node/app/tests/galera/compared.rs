@@ -71,7 +71,7 @@ async fn members_name_the_tables_whose_rows_differ_until_they_are_repaired() {
     let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
     // Rows change back and forth. `items` is equal, and compared again and again. One row of `busy` differs.
     let load = async {
-        for step in 0_u64.. {
+        for step in 0..u64::MAX {
             let change = if step % 200 == 0 {
                 "ALTER TABLE items FORCE"
             } else {

@@ -96,7 +96,7 @@ pub(super) async fn read_all(members: &Cluster) -> Values {
     for (file, client) in files(members).await.into_iter().zip(clients.iter().cycle()) {
         let content =
             until("a file", async || client.get(file.file_key).await.ok()?.bytes().await.ok()).await;
-        assert_eq!(format!("{:x}", Sha256::digest(&content)), file.checksum_sha256);
+        assert_eq!(hex::encode(Sha256::digest(&content)), file.checksum_sha256);
         found.insert(file.original_filename.clone(), value_of(&file.original_filename, &content));
     }
     let objects = objects(members, 1);

@@ -65,9 +65,7 @@ pub(super) async fn work(
             saw(&published.msg_id.unwrap());
         }
         if random.u8(..3) == 0 {
-            for message in
-                client.consume(&consume(&queue, 1, 0)).await.map(|it| it.messages).unwrap_or_default()
-            {
+            for message in client.consume(&consume(&queue, 1, 0)).await.map_or_default(|it| it.messages) {
                 saw(&message.receipt);
                 // The others stay in flight.
                 if random.bool() {

@@ -257,7 +257,7 @@ async fn a_leader_that_reads_a_damaged_message_is_blocked_and_another_one_delive
     let client = cluster.sync(leader + 1);
     let consumed =
         until("a message is delivered", async || client.consume(&consume("bulk", 0)).await.ok()).await;
-    assert!(consumed.messages[0].body.as_ref() == Some(&body));
+    assert_eq!(consumed.messages[0].body.as_ref(), Some(&body));
 
     assert!(!cluster.members[leader].ended().await.success());
     cluster.start_member(leader);

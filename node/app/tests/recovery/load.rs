@@ -80,7 +80,7 @@ impl Load {
             let mut random = random();
             let mut ticks = tokio::time::interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-            for id in 0.. {
+            for id in 0..i64::MAX {
                 ticks.tick().await;
                 let rows = Rows::new(random.i32(0..row_count()), updated_rows, &mut random);
                 let sent = Timestamp::now();

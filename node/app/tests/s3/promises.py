@@ -188,6 +188,7 @@ class Promises(unittest.TestCase):
             answer = signed("GET", f"/{B}/odd", range="bytes=0-0,2-2", if_modified_since="0", if_none_match='"a", W/"b"')
             self.assertEqual((answer.data, {name: answer.headers[name].encode("latin-1") for name in names}), (b"odd", sent))
         self.assertEqual(signed("GET", f"/{B}/odd?response-expires=0").headers["expires"], "0")
+        self.assertEqual(signed("PUT", f"/{B}/odd", bytes(2 << 20), expires="0").status, 200)
         # Such requests are checked like all others.
         odd = {"Bucket": B, "Key": "odd", "ContentDisposition": "é"}
         self.assertEqual(signed("PUT", f"/{B}/odd", unsigned={"expires": "1"}, expires="0").status, 403)

@@ -66,7 +66,7 @@ impl Writer {
 
 async fn write(routers: Vec<u16>, acknowledged: Arc<Mutex<Vec<Acknowledged>>>) {
     let mut session = None;
-    for id in 0.. {
+    for id in 0..i64::MAX {
         if session.is_none() {
             session = connect(&routers).await;
         }

@@ -7,7 +7,7 @@ use quartet_test_support::installed::{installed, node_modules, python, run};
 
 use crate::database::{Database, folder};
 
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
+const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy";
 
 impl Database {
     pub(crate) fn python(&self, tool: &str) -> Command {

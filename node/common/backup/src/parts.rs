@@ -377,7 +377,7 @@ impl TryFrom<String> for Checksum {
 
 impl From<Checksum> for String {
     fn from(checksum: Checksum) -> Self {
-        format!("{:x}", sha2::digest::Output::<Sha256>::from(checksum.0))
+        hex::encode(sha2::digest::Output::<Sha256>::from(checksum.0))
     }
 }
 
@@ -397,7 +397,7 @@ pub(crate) fn unsealed(text: &[u8]) -> Option<&str> {
 }
 
 fn seal(line: &str) -> String {
-    json!({"sha256": format!("{:x}", Sha256::digest(line))}).to_string()
+    json!({"sha256": hex::encode(Sha256::digest(line))}).to_string()
 }
 
 async fn checksum(content: Bytes) -> Result<Checksum, Error> {

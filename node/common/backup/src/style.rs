@@ -66,7 +66,7 @@ impl Styler {
     fn at(&self, host: &Url, uri: &Uri) -> Option<Uri> {
         let path = uri.path().strip_prefix('/')?;
         let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = uri.query().map_or_default(|query| format!("?{query}"));
         format!("{host}{key}{query}").parse().ok().filter(|_| bucket == self.bucket)
     }
 }

@@ -23,6 +23,7 @@ pub fn http() -> ClientBuilder {
 fn builder() -> ClientBuilder {
     // Without a provider, reqwest panics. This fails only if there is one already.
     #[cfg(feature = "tls")]
+    #[expect(deprecated, reason = "the other provider would add a second library of cryptography")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     Client::builder().no_proxy().dns_resolver(crate::dns::ClusterNames)
 }
@@ -106,7 +107,7 @@ pub(crate) async fn json<A: DeserializeOwned>(answer: Response) -> Result<A, Cli
 }
 
 pub(crate) fn unanswered(source: reqwest::Error) -> ClientError {
-    let url = source.url().map(ToString::to_string).unwrap_or_default();
+    let url = source.url().map_or_default(ToString::to_string);
     if source.is_connect() || source.is_builder() {
         ClientError::Unreachable { url, source }
     } else {

@@ -56,6 +56,7 @@ pub(crate) fn client() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::Wan
     builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())
 }
 
+#[expect(deprecated, reason = "the other provider would add a second library of cryptography")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -159,7 +159,7 @@ fn start_lookup(host: &str) -> Known {
     }
 
     let (sender, answer) = watch::channel(None);
-    let addresses = all.get(host).map(|known| known.addresses.clone()).unwrap_or_default();
+    let addresses = all.get(host).map_or_default(|known| known.addresses.clone());
     let has_failed = all.get(host).is_some_and(|known| known.has_failed);
     let known = Known { addresses, has_failed, asked: Instant::now(), answer };
     all.insert(host.to_owned(), known.clone());

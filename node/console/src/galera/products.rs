@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quartet_serve::body::{self, Body};
@@ -157,7 +157,7 @@ pub(super) async fn delete(resource: Resource, Path((_, _, id)): One) -> Result<
 }
 
 /// One form for new products and for changes.
-pub(super) fn form(resource: &Resource) -> Markup {
+pub(super) fn form(resource: &Resource) -> Html {
     html! {
         form.product #product data-api={ "/api" (resource.path()) "/products" } {
             input type="hidden" name="id";
@@ -172,13 +172,13 @@ pub(super) fn form(resource: &Resource) -> Markup {
     }
 }
 
-pub(super) async fn section(view: View) -> Result<Markup, Failure> {
+pub(super) async fn section(view: View) -> Result<Html, Failure> {
     let wanted = view.search.q.trim();
     let seen = list(detail!(view.resource, GaleraCluster), wanted).await?;
     Ok(shown(&seen, &view.resource.path(), wanted, view.api.write))
 }
 
-fn shown(seen: &SeenProducts, path: &str, wanted: &str, write: bool) -> Markup {
+fn shown(seen: &SeenProducts, path: &str, wanted: &str, write: bool) -> Html {
     let Some(products) = &seen.products else {
         return html! {
             section #no-products {
@@ -217,7 +217,7 @@ fn shown(seen: &SeenProducts, path: &str, wanted: &str, write: bool) -> Markup {
     }
 }
 
-fn badge(seen: &SeenProducts) -> Markup {
+fn badge(seen: &SeenProducts) -> Html {
     html! { span.tag #current-node title="The member that answered this request" { "Current Node: " (seen.current_node) } }
 }
 

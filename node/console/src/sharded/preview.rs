@@ -1,11 +1,11 @@
 //! What a move to new shards would do.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::preview::{Preview, Statement, TableRows};
 
 use crate::page::{TableRow, age, number, state, table};
 
-pub(super) fn section(preview: &Preview) -> Markup {
+pub(super) fn section(preview: &Preview) -> Html {
     let shards = preview.tables.iter().map(|table| table.rows.len()).max().unwrap_or(0);
     let shards: Vec<_> = (0..shards).map(|shard| format!("New shard {shard}")).collect();
     let heads: Vec<_> = ["Database", "Table"].into_iter().chain(shards.iter().map(String::as_str)).collect();
@@ -54,9 +54,9 @@ mod tests {
     fn only_a_checked_move_is_free_of_obstacles() {
         let checked = Preview { checked_at: Some(jiff::Timestamp::now()), ..Preview::default() };
         let blocked = Preview { obstacles: vec!["<index>".into()], ..checked.clone() };
-        assert!(section(&blocked).0.contains("&lt;index&gt;"));
-        let is_free =
-            [Preview::default(), checked, blocked].map(|it| section(&it).0.contains("No obstacles"));
+        assert!(section(&blocked).into_string().contains("&lt;index&gt;"));
+        let is_free = [Preview::default(), checked, blocked]
+            .map(|it| section(&it).into_string().contains("No obstacles"));
         assert_eq!(is_free, [false, true, false]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::api::{Api, TIMEOUT};
@@ -48,7 +48,7 @@ pub(super) async fn load(api: &Api, routers: &[Member]) -> Vec<SeenRouter> {
     join_all(routers.iter().map(seen)).await
 }
 
-pub(super) fn content(routers: &[SeenRouter]) -> Markup {
+pub(super) fn content(routers: &[SeenRouter]) -> Html {
     let heads = ["Router", "Clients", "Shard connections", "Waiting for the pool", "Open commits", "Errors"];
     let rows: Vec<_> = routers.iter().map(router).collect();
     let statements: Vec<_> =

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_serve::body::{self, Body};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub(super) struct NewestRows {
     not_yet_on_replicas: Vec<Row>,
 }
 
-pub(super) async fn section(view: View) -> Result<Markup, Failure> {
+pub(super) async fn section(view: View) -> Result<Html, Failure> {
     let sharded = detail!(view.resource, ShardedDatabase);
     let Some(Table { name, .. }) = &sharded.table else { return Ok(html! {}) };
     let wanted = view.search.q.trim();
@@ -170,7 +170,7 @@ pub(super) async fn write(resource: Resource, body: Body) -> Result<(StatusCode,
     for _ in 0..TRIES {
         match insert(&mut client, &columns, &value).await {
             Ok((id, instance)) => {
-                let table = sharded.table.as_ref().map(|table| table.name.clone()).unwrap_or_default();
+                let table = sharded.table.as_ref().map_or_default(|table| table.name.clone());
                 return Ok((StatusCode::CREATED, Json(Written { table, id, instance })));
             }
             Err(error) if RETRIED.contains(&error.code()) => {}

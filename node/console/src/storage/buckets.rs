@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_input::text::in_url;
 use serde::Serialize;
 
@@ -83,13 +83,13 @@ pub(super) fn connect(api: &Api, resource: Resource) -> Result<(reqwest::Client,
     Ok((http, login))
 }
 
-pub(super) async fn section(View { api, resource, .. }: View) -> Result<Markup, Failure> {
+pub(super) async fn section(View { api, resource, .. }: View) -> Result<Html, Failure> {
     let http = api.http_of(detail!(resource, StorageCluster))?;
     let listing = load(&http, resource.s3.as_ref(), &Search::default()).await;
-    Ok(listing.map(|listing| list(&listing, &resource.path())).unwrap_or_default())
+    Ok(listing.map_or_default(|listing| list(&listing, &resource.path())))
 }
 
-fn list(listing: &Listing, page: &str) -> Markup {
+fn list(listing: &Listing, page: &str) -> Html {
     let link = |bucket: &str| format!("{page}?bucket={}", in_url(bucket));
     let row = |bucket: &Bucket| {
         let cells = html! {
@@ -116,13 +116,13 @@ fn list(listing: &Listing, page: &str) -> Markup {
 }
 
 /// The page of a bucket.
-pub(crate) async fn content(View { api, resource, search, .. }: View) -> Result<Markup, Failure> {
+pub(crate) async fn content(View { api, resource, search, .. }: View) -> Result<Html, Failure> {
     let search = Search { folder: Some(search.folder.clone().unwrap_or_default()), ..search };
     let (page, (http, login)) = (resource.path(), connect(&api, resource)?);
     Ok(bucket(&load(&http, Some(&login), &search).await.unwrap_or_default(), &page, &search, api.write))
 }
 
-fn bucket(listing: &Listing, page: &str, search: &Search, write: bool) -> Markup {
+fn bucket(listing: &Listing, page: &str, search: &Search, write: bool) -> Html {
     let Some(bucket) = search.bucket.as_ref().filter(|_| listing.problem.is_none()) else {
         return list(listing, page);
     };

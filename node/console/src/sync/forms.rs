@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::Credentials;
 use quartet_client::lock::WAIT_MS_MAX;
 use quartet_input::text::in_url;
@@ -164,7 +164,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { forms, ..Frame::new("Search locks and queues") }
 }
 
-fn form(operation: &Operation, resource: &Resource, members: &Members) -> Markup {
+fn form(operation: &Operation, resource: &Resource, members: &Members) -> Html {
     let Operation { title, method, path, fields, question } = operation;
     html! {
         form.request data-method=(method) data-api={ "/api" (resource.path()) "/" (path) } data-curl={ (members.clients) "/" (path) }
@@ -184,7 +184,7 @@ fn curl_options(Credentials { ca, token }: &Credentials) -> String {
     format!("{ca}{token}")
 }
 
-fn curl_help(resource: &Resource, Credentials { ca, token }: &Credentials) -> Option<Markup> {
+fn curl_help(resource: &Resource, Credentials { ca, token }: &Credentials) -> Option<Html> {
     token.as_ref()?;
     Some(html! {
         "Run the curl commands in a pod. Set " code { "TOKEN" } " to the key " code { "token" }
@@ -193,7 +193,7 @@ fn curl_help(resource: &Resource, Credentials { ca, token }: &Credentials) -> Op
     })
 }
 
-fn input(Field { name, label, kind, value, is_required }: &Field) -> Markup {
+fn input(Field { name, label, kind, value, is_required }: &Field) -> Html {
     html! {
         label {
             (label)

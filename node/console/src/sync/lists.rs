@@ -1,6 +1,6 @@
 //! Reads and searches the lists of locks and queues, of which a member returns one page at a time.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::lock::{LIST_MAX, LockStatus};
 use quartet_client::queue::QueueStatus;
 use serde::Deserialize;
@@ -82,7 +82,7 @@ impl<T: ListItem> ReadList<T> {
     }
 
     /// Says how much a table leaves out. `found`: the number of items that match the search.
-    pub(super) fn remainder(&self, shown: usize, found: usize) -> Markup {
+    pub(super) fn remainder(&self, shown: usize, found: usize) -> Html {
         if self.is_whole {
             return page::shown(shown, found as u64, T::LIST);
         }

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quartet_client::queue::{DEAD_LETTER_ENDING, QueueStatus};
 use serde::{Deserialize, Serialize};
 
@@ -126,14 +126,14 @@ fn names(queues: &[QueueStatus]) -> BTreeSet<&str> {
     queues.iter().map(|queue| queue.queue.as_str()).collect()
 }
 
-pub(super) async fn section(view: View) -> Result<Markup, Failure> {
+pub(super) async fn section(view: View) -> Result<Html, Failure> {
     let cluster = detail!(view.resource, SyncCluster);
     let wanted = view.search.q.trim();
     let (queues, load) = tokio::join!(read(&view.api, cluster, wanted), load(&view.api, cluster));
     Ok(content(&queues?, &load, wanted))
 }
 
-fn content(list: &ReadList<QueueStatus>, load: &QueueLoad, wanted: &str) -> Markup {
+fn content(list: &ReadList<QueueStatus>, load: &QueueLoad, wanted: &str) -> Html {
     let queues = &list.items;
     let listed = names(queues);
     // A queue whose consumers keep up is often empty.
@@ -196,7 +196,7 @@ mod tests {
         let rates = [("busy".to_owned(), Messages { published: 2.5, delivered: 7.0 })].into();
         let load = QueueLoad { queue_rates: Some(rates), queue_max_bytes: Some(200) };
         let items = vec![QueueStatus { queue: "idle".into(), bytes: 50, ..QueueStatus::default() }];
-        let page = content(&ReadList { items, is_whole: true }, &load, "").0;
+        let page = content(&ReadList { items, is_whole: true }, &load, "").into_string();
         assert!([">busy<", ">2.5<", ">7.0<", "25 % of 200 B"].iter().all(|it| page.contains(it)), "{page}");
     }
 }

@@ -145,7 +145,7 @@ impl Source for Databases {
     }
 
     fn archive(&self) -> Archive {
-        self.archiver.as_ref().map(|archiver| archiver.report()).unwrap_or_default()
+        self.archiver.as_ref().map_or_default(|archiver| archiver.report())
     }
 
     fn walk_interval(&self, _: bool) -> Option<Duration> {

@@ -43,7 +43,7 @@ fn of_table(session: &ServerSession) -> Option<(String, Finding)> {
 }
 
 fn in_database(session: &ServerSession) -> String {
-    session.database.as_ref().map(|name| format!(" in the database {name}")).unwrap_or_default()
+    session.database.as_ref().map_or_default(|name| format!(" in the database {name}"))
 }
 
 fn blocked(cause: String) -> Finding {

@@ -24,7 +24,7 @@ pub(super) fn connections(sample: &Sample) -> Option<Finding> {
     }
     // The largest of several similar shares would change all the time.
     let holder = by_user.into_iter().find(|(_, count)| count * 3 >= limit * 2);
-    let holder = holder.map(|(user, _)| format!(", most of them by the user {user}")).unwrap_or_default();
+    let holder = holder.map_or_default(|(user, _)| format!(", most of them by the user {user}"));
 
     Some(too_many_connections(&format!("all {limit} connections of max_connections are in use{holder}")))
 }

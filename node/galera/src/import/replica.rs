@@ -69,7 +69,7 @@ impl<'a> Replica<'a> {
         tokio::fs::write(&ca_file, source.ca.clone().unwrap_or_default()).await?;
         write_password(members.volume.data(), &source.password)?;
 
-        let ca = source.ca.as_ref().map(|_| ca_file.display().to_string()).unwrap_or_default();
+        let ca = source.ca.as_ref().map_or_default(|_| ca_file.display().to_string());
         let change_master = format!(
             "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {}, MASTER_USER = {}, \
              MASTER_SSL = {}, MASTER_SSL_CA = {}, MASTER_SSL_VERIFY_SERVER_CERT = {}, MASTER_CONNECT_RETRY = 2, \

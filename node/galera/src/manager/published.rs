@@ -89,7 +89,7 @@ impl Manager {
         published.compared = self.compared.borrow().clone();
         let position = self.state.position(now);
         let server = response.as_ref().map(|response| {
-            let flow_control = running.map(RunningServer::flow_control).unwrap_or_default();
+            let flow_control = running.map_or_default(RunningServer::flow_control);
             let mut server = response.status.report(&response.version, OWN_CONNECTIONS, flow_control);
             if let Some(clients) = self.draining.clients().filter(|_| draining) {
                 server.connections = u32::try_from(clients).unwrap_or(u32::MAX);
@@ -120,7 +120,7 @@ impl Manager {
             // This uses the last status, however old: no other member may bootstrap until this server has ended.
             primary: last.as_ref().is_some_and(|response| response.status.is_primary()),
             volume_full: quartet_client::galera::is_volume_full(free, total),
-            members: running.map(RunningServer::group_and_evicted).unwrap_or_default(),
+            members: running.map_or_default(RunningServer::group_and_evicted),
             group_name: running.and_then(|running| running.group_name.clone()),
             begun: running.and_then(|running| running.new_history).or(begun_from.map(|begun| begun.history)),
             ..published.peer

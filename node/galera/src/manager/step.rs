@@ -102,7 +102,7 @@ fn write_config(
     let sizes = Sizes::of(options, volume)
         .map_err(|source| VolumeError::Read { path: volume.data().to_owned(), source })?;
     let defaults = format!("tmpdir = {}\n{}", volume.temporary().display(), sizes.config());
-    let overrides = names.overriding(&options.server_config) + &logs.map(Stem::config).unwrap_or_default();
+    let overrides = names.overriding(&options.server_config) + &logs.map_or_default(Stem::config);
     let more = defaults + &slow_log::config(run) + &options.server_config + &overrides;
     let config = Config {
         more: &more,

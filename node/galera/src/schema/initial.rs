@@ -56,7 +56,7 @@ fn with_keys(text: &str) -> Vec<(Key, &str)> {
 }
 
 fn sha256(text: &str) -> String {
-    format!("{:x}", Sha256::digest(text))
+    hex::encode(Sha256::digest(text))
 }
 
 /// The session that works on a database, or did so last.
@@ -175,7 +175,7 @@ impl Progress {
         }
         let error = self.error.clone().filter(|_| self.sha256 == sha256(text))?;
         let refused = with_keys(text).into_iter().find(|(key, _)| Some(key.to_string()) == self.begun);
-        let statement = refused.map(|(_, statement)| statement.to_owned()).unwrap_or_default();
+        let statement = refused.map_or_default(|(_, statement)| statement.to_owned());
         Some(Outcome::Refused { statement, error })
     }
 }

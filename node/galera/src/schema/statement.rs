@@ -28,7 +28,7 @@ pub(super) fn account(name: &str) -> String {
 /// The hash that MariaDB stores (`mysql_native_password`). With it, no statement contains a plain password.
 pub(super) fn password_hash(password: &str) -> String {
     let twice = Sha1::digest(Sha1::digest(password.as_bytes()));
-    format!("*{twice:X}")
+    format!("*{}", hex::encode_upper(twice))
 }
 
 /// How a statement can be combined with the record of its completion.

@@ -34,7 +34,7 @@ impl Votes {
         let has_message = !error.split(CODE).next()?.trim().is_empty();
         let codes = error_codes(error);
         let is_of_session = codes.iter().any(|code| OF_SESSION.contains(code));
-        self.failed = Some(position).filter(|_| !is_of_session || self.failed == Some(position));
+        self.failed = (!is_of_session || self.failed == Some(position)).then_some(position);
         if has_message && !codes.is_empty() {
             // Rows have always succeeded on their own member.
             self.split = Some(position);

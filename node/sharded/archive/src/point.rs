@@ -161,7 +161,7 @@ impl Details {
             }
         }
         if let Some(time) = time.filter(|time| *time < before || time.duration_since(before) > DISTANCE_MAX) {
-            let next = after.map(|after| format!(" or {after}")).unwrap_or_default();
+            let next = after.map_or_default(|after| format!(" or {after}"));
             return Err(Error::new(format!(
                 "spec.restore.time: there is no restore point in the two minutes before {time}. Choose {before}{next}"
             )));

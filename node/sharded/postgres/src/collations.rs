@@ -128,10 +128,8 @@ pub(crate) fn trust(programs: &Programs, data: &Path) -> io::Result<()> {
 /// The server is linked to one ICU, and the C library belongs to the distribution.
 fn installation(programs: &Programs) -> String {
     let server = fs::metadata(programs.path("postgres")).and_then(|it| Ok((it.len(), it.modified()?)));
-    format!(
-        "{:x}",
-        Sha256::digest(format!("{:?} {:?}", server.ok(), fs::read_to_string("/etc/os-release").ok()))
-    )
+    let distribution = fs::read_to_string("/etc/os-release");
+    hex::encode(Sha256::digest(format!("{:?} {:?}", server.ok(), distribution.ok())))
 }
 
 impl Check {

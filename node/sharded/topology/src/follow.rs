@@ -27,7 +27,7 @@ pub struct Seen {
 
 impl Seen {
     pub fn view(&self, generation: u32) -> View {
-        self.asked.map(|asked| View::of(&self.overview, generation, asked)).unwrap_or_default()
+        self.asked.map_or_default(|asked| View::of(&self.overview, generation, asked))
     }
 }
 

@@ -140,7 +140,7 @@ impl Topology {
         if self.state.level < SLOTS_LEVEL {
             return None;
         }
-        Some(self.state.slots.as_ref().map(|entries| entries.select(keys)).unwrap_or_default())
+        Some(self.state.slots.as_ref().map_or_default(|entries| entries.select(keys)))
     }
 
     fn drive(&mut self, now: u64, command: &str) -> Outcome {

@@ -161,7 +161,7 @@ impl Peers {
         let nodes = self.view.nodes();
         let up = nodes.iter().filter(|it| it.ordinal != self.view.node && !self.health.is_down(it.ordinal));
         let each = up.map(|node| async {
-            let transfers = self.ping(node).await.map(|pong| pong.transfers).unwrap_or_default();
+            let transfers = self.ping(node).await.map_or_default(|pong| pong.transfers);
             transfers.into_iter().map(|transfer| (node.ordinal, transfer))
         });
         join_all(each).await.into_iter().flatten().collect()

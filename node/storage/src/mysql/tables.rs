@@ -220,7 +220,7 @@ fn list(values: usize) -> String {
 
 /// Sorts like the bytes. An empty key stays empty.
 fn key_text(key: &[u8]) -> String {
-    Uuid::from_slice(key).map(|key| key.to_string()).unwrap_or_default()
+    Uuid::from_slice(key).map_or_default(|key| key.to_string())
 }
 
 /// A value of an enum as HTTP shows it.

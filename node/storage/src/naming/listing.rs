@@ -90,7 +90,7 @@ fn list<R: Record>(table: &Table<R>, listing: &Listing, found: &mut Objects) -> 
                 break;
             }
             if records.len() + found.prefixes.len() == *limit as usize {
-                found.next = Some(last).filter(|_| *limit > 0);
+                found.next = (*limit > 0).then_some(last);
                 return records;
             }
             common.as_deref().unwrap_or(key).clone_into(&mut last);

@@ -24,7 +24,7 @@ impl NodeSet {
     }
 
     pub fn iter(self) -> impl Iterator<Item = u16> {
-        let end = u16::try_from(u64::BITS - self.0.leading_zeros()).unwrap_or(ORDINALS_MAX);
+        let end = u16::try_from(self.0.bit_width()).unwrap_or(ORDINALS_MAX);
         (0..end).filter(move |node| self.contains(*node))
     }
 }

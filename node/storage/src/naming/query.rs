@@ -178,7 +178,7 @@ impl Naming {
         Records {
             files: due.iter().filter(|file| file.held.contains(node)).map(File::message).collect(),
             more: due.len() == PAGE_FILES,
-            last: due.last().map(|file| file.key.as_bytes().to_vec()).unwrap_or_default(),
+            last: due.last().map_or_default(|file| file.key.as_bytes().to_vec()),
             ..Records::default()
         }
     }
@@ -193,7 +193,7 @@ impl Naming {
         Records {
             index: self.files.changes.index,
             more: keys.len() == PAGE_FILES,
-            last: keys.last().map(|key| key.as_bytes().to_vec()).unwrap_or_default(),
+            last: keys.last().map_or_default(|key| key.as_bytes().to_vec()),
             ..self.records(&keys)
         }
     }

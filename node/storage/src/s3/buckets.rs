@@ -60,6 +60,7 @@ impl Api {
         let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets must be at least 1"))?;
         let continuation_token = (buckets.len() > limit).then(|| buckets[limit - 1].name.clone());
         let buckets = buckets.into_iter().take(limit).map(|bucket| dto::Bucket {
+            bucket_arn: None,
             name: Some(bucket.name),
             creation_date: Some(time(bucket.created_ms)),
             bucket_region: Some(REGION.into()),
@@ -93,7 +94,7 @@ impl Api {
             )
             .await?;
         }
-        Ok(dto::CreateBucketOutput { location })
+        Ok(dto::CreateBucketOutput { location, bucket_arn: None })
     }
 
     pub(super) async fn find_bucket(

@@ -1,9 +1,9 @@
-//! Checks before `s3s` sees a request. They close what its version 0.14 leaves open:
+//! Checks before `s3s` sees a request. They hold whatever its version leaves open:
 //!
-//! - It obeys `x-amz-*` headers that the signature does not cover. A presigned upload could become a copy.
-//! - It reads a whole form upload into memory before it checks access (see `form`), and a whole chunk of a streamed one.
-//! - Its signatures of version 2 leave out repeated parameters, and in a header they never expire.
-//! - It does not compare XML bodies with their checksums, and skips their CDATA sections.
+//! - The signature covers all `x-amz-*` headers. Otherwise a presigned upload could become a copy.
+//! - No form upload is read into memory before access is checked (see `form`), nor a large chunk of a streamed one.
+//! - A signature of version 2 is only in a URL without repeated parameters. It would leave those out.
+//! - XML bodies are kept, to compare them with their checksums and to find CDATA sections.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

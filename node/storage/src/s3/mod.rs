@@ -192,6 +192,14 @@ impl Api {
     fn service(&self, host: Host) -> S3ServiceBuilder {
         let mut config = S3Config::default();
         config.xml_max_body_size = XML_BYTES_MAX;
+        // boto3 and the AWS CLI 1 presign with it.
+        config.enable_sig_v2 = true;
+        // Only the free space limits an upload, also one that passes our custom route for its odd headers.
+        config.put_object_max_size = None;
+        config.custom_route_max_body_size = None;
+        // Our checks must see the length that was sent, and the operation that the other parameters name.
+        config.normalize_content_length = false;
+        config.operation_id_routing = false;
         let mut service = S3ServiceBuilder::new(self.clone());
         service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         service.set_auth(self.clone());

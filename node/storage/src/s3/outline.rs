@@ -36,7 +36,7 @@ fn outline(xml: &[u8]) -> S3Result<BTreeMap<String, usize>> {
                 *parts.entry(format!("the element {inner}")).or_default() += 1;
                 parents.push((std::mem::replace(&mut path, inner), std::mem::take(&mut text)));
             }
-            Event::Text(more) => text.push_str(&String::from_utf8_lossy(&more)),
+            Event::Text(more) => text.push_str(&more),
             Event::GeneralRef(_) => text.push('&'),
             Event::End(_) | Event::Eof => {
                 let is_number = path.contains("/Days") || path.contains("/ObjectSize");
@@ -58,7 +58,7 @@ fn outline(xml: &[u8]) -> S3Result<BTreeMap<String, usize>> {
 
 /// Returns the path of the element.
 fn child(parent: &str, element: &BytesStart<'_>) -> S3Result<String> {
-    let path = format!("{parent}/{}", String::from_utf8_lossy(element.name().as_ref()));
+    let path = format!("{parent}/{}", element.name().as_ref());
     if path.len() > PATH_BYTES_MAX {
         return Err(s3_error!(MalformedXML, "{parent} has an unknown element"));
     }

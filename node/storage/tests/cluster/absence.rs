@@ -104,7 +104,7 @@ async fn further_copies_do_not_use_the_reserve() {
 
     let client = cluster.client(1);
     until_true("all further copies are refused", async || {
-        let queue = client.replication_queue(None).await.map(|queue| queue.items).unwrap_or_default();
+        let queue = client.replication_queue(None).await.map_or_default(|queue| queue.items);
         let errors = queue.iter().filter_map(|item| item.error_message.as_ref());
         errors.filter(|error| error.contains("would fill more than 0 %")).count() == held
     })

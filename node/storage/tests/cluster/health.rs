@@ -105,7 +105,7 @@ async fn the_queue_shows_a_copy_in_progress() {
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     cluster.start_node(2).await;
     let client = cluster.client(0);
-    let listed = async |status| client.replication_queue(status).await.map(|it| it.items).unwrap_or_default();
+    let listed = async |status| client.replication_queue(status).await.map_or_default(|it| it.items);
     until_true("the copy is in progress", async || listed(Some(QueueStatus::InProgress)).await.len() == 1)
         .await;
     let statuses = [

@@ -119,7 +119,7 @@ impl World {
     fn object_command(&mut self, state: &Snapshot) -> Kind {
         let (name, key) =
             (format!("b/{}", self.random.u8(..6)), object_block_key(Uuid::from_u128(self.random.u128(..))));
-        let upload = self.random.choice(&state.uploads).map(|it| it.id.clone()).unwrap_or_default();
+        let upload = self.random.choice(&state.uploads).map_or_default(|it| it.id.clone());
         let (id, extent) = (Multipart::upload(&upload), Extent { block: key.into(), size_bytes: 1 });
         let mut block = None;
         let change = match self.random.u8(..12) {

@@ -26,8 +26,7 @@ impl Table {
             Some(query::Kind::Status(name)) => answer::Kind::Status(self.status(name)),
             Some(query::Kind::Peek(Peek { queue, max })) => {
                 let queue = self.queues.get(queue.as_str());
-                let messages =
-                    queue.map(|queue| queue.peek(*max as usize, &self.ledger.bodies)).unwrap_or_default();
+                let messages = queue.map_or_default(|queue| queue.peek(*max as usize, &self.ledger.bodies));
                 answer::Kind::Peeked(Delivered { messages })
             }
             Some(query::Kind::List(list)) => answer::Kind::Listed(Listed { queues: self.list(list) }),

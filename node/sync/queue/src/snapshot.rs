@@ -196,7 +196,7 @@ fn queue_state(queue: &Queue, bodies: Option<&Blobs>) -> QueueState {
     };
     QueueState {
         name: queue.name.to_string(),
-        messages: bodies.map(with_bodies).unwrap_or_default(),
+        messages: bodies.map_or_default(with_bodies),
         pages: if bodies.is_none() { queue.messages.encoded_pages() } else { Vec::new() },
         known: queue.deduplication_ids.iter().map(known_state).collect(),
         waits: queue.waits.iter().map(wait_state).collect(),

@@ -293,7 +293,7 @@ impl Combine {
 
 impl Step {
     pub fn key(&self) -> &[u8] {
-        self.arguments.get(1).map(|key| &**key).unwrap_or_default()
+        self.arguments.get(1).map_or_default(|key| &**key)
     }
 
     pub fn is(&self, command: &str) -> bool {

@@ -261,7 +261,7 @@ impl Slot {
         };
         let range = index(first)..length.min(index(last) + 1);
         let value = self.value.as_ref().filter(|_| !range.is_empty() && (first >= 0 || first <= last));
-        Ok(Reply::Bulk(value.map(|value| value.slice(range)).unwrap_or_default()))
+        Ok(Reply::Bulk(value.map_or_default(|value| value.slice(range))))
     }
 
     /// Replies with the new length.

@@ -72,7 +72,7 @@ pub(crate) fn request(request: &LockRequest, group: GroupId, key: Option<Key>) -
                 Mode::Exclusive => lock::Mode::Exclusive,
                 Mode::Shared => lock::Mode::Shared,
             });
-            let request = key.as_ref().map(|key| key.name.clone().into_bytes()).unwrap_or_default();
+            let request = key.as_ref().map_or_default(|key| key.name.clone().into_bytes());
             lock::command::Kind::Acquire(lock::Acquire { resource, owner, mode, ttl_ms, wait_ms, request })
         }
         LockRequest::Renew { resource, owner, token, ttl_ms } => {

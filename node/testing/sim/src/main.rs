@@ -66,7 +66,7 @@ fn main() -> anyhow::Result<ExitCode> {
     for failure in &tally.failures {
         let (seed, profile) = (failure.seed, failure.profile);
         println!("VIOLATED {}", failure.violation);
-        let broken = arguments.broken.as_ref().map(|rule| format!(" --broken {rule}")).unwrap_or_default();
+        let broken = arguments.broken.as_ref().map_or_default(|rule| format!(" --broken {rule}"));
         println!("replay: cargo e2e sim --seed {seed} --only {profile}{broken}");
     }
     // A short run or a single profile may not reach the expected counts.

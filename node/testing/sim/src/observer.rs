@@ -119,7 +119,7 @@ impl Observer {
         for record in &batch.records {
             match record {
                 Record::HardState { group, state } => {
-                    let before = self.written(id, *group).map(|stored| stored.hard_state).unwrap_or_default();
+                    let before = self.written(id, *group).map_or_default(|stored| stored.hard_state);
                     if state.term < before.term {
                         let detail =
                             format!("{id} group {}: the term went back to {:?}", group.0, state.term);
@@ -337,7 +337,7 @@ impl Observer {
             }
             Body::VoteReply { granted: true } => {
                 let stored = self.disks.get(&id).and_then(|disk| disk.durable.groups.get(&group));
-                let durable = stored.map(|stored| stored.hard_state).unwrap_or_default();
+                let durable = stored.map_or_default(|stored| stored.hard_state);
                 if durable.term < message.term || (durable.term == message.term && durable.vote != Some(to)) {
                     let detail = format!("{id} group {} sent a vote that is not on its disk", group.0);
                     return violation(Invariant::Durability, detail);
@@ -395,7 +395,7 @@ impl Observer {
 
     pub(crate) fn applied(&mut self, id: MemberId, applied: &Applied, now: Micros) -> Verdict {
         let Applied { group, index, time, command, state } = *applied;
-        let term = self.written(id, group).map(|stored| stored.hard_state.term).unwrap_or_default();
+        let term = self.written(id, group).map_or_default(|stored| stored.hard_state.term);
         self.record_commit(id, group, index, term)?;
         let known = *self.applied.entry((group, index)).or_insert((time, command));
         if known != (time, command) {

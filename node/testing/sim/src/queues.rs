@@ -109,7 +109,7 @@ pub(crate) fn command(request: &QueueRequest, key: Option<&Key>) -> partition::c
             command::Kind::Publish(queue::Publish { queue, messages, published_at_ms, bytes_max })
         }
         QueueRequest::Consume { queue, max, wait_ms, visibility_timeout_ms } => {
-            let request = key.map(|key| key.name.clone().into_bytes()).unwrap_or_default();
+            let request = key.map_or_default(|key| key.name.clone().into_bytes());
             let deliveries_max = DELIVERIES_MAX;
             command::Kind::Consume(queue::Consume {
                 queue,

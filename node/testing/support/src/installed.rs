@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
 
 /// Returns the standard output. The program must succeed.
 pub fn run(command: &mut Command) -> String {
@@ -21,10 +21,10 @@ pub fn tests_folder(name: &str) -> PathBuf {
     Path::new(&package).join("tests").join(name)
 }
 
-/// Python with the packages of `requirements.txt` in this folder.
+/// Python with the packages of `requirements.txt` in this folder. With pyenv, a `.python-version` there chooses it.
 pub fn python(folder: &Path) -> PathBuf {
     let packages = installed(&folder.join("requirements.txt"), |list, into| {
-        run(Command::new("python3").args(["-m", "venv"]).arg(into));
+        run(Command::new("python3").args(["-m", "venv"]).arg(into).current_dir(folder));
         run(Command::new(into.join("bin/pip")).args(["install", "--quiet", "--requirement"]).arg(list));
     });
     packages.join("bin/python")

@@ -15,7 +15,8 @@ const LOG_LINES: usize = 40;
 
 /// `quartet-node`. Cargo builds it only for the tests of its own package.
 pub fn node() -> Command {
-    let beside = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("quartet-node");
+    // A test's program is `PROFILE/build/PACKAGE/HASH/out/NAME`.
+    let beside = || std::env::current_exe().unwrap().ancestors().nth(5).unwrap().join("quartet-node");
     let mut node =
         Command::new(std::env::var_os("CARGO_BIN_EXE_quartet-node").map_or_else(beside, PathBuf::from));
     node.stdin(Stdio::null());

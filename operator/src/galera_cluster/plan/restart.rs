@@ -51,7 +51,7 @@ pub(super) fn replace_unavailable(view: &ClusterView<'_>) -> Option<Plan> {
 /// Restarts the pods of these members one after the other, so that no server runs next to the new history.
 pub(super) fn stop_servers(view: &ClusterView<'_>, running: &[u16], bootstrapped: u16) -> Plan {
     let stays = |ordinal: &u16| view.pod(*ordinal).filter(|pod| pod.metadata.deletion_timestamp.is_none());
-    let delete: Vec<Deletion> = running.iter().find_map(stays).map(deletion).unwrap_or_default();
+    let delete: Vec<Deletion> = running.iter().find_map(stays).map_or_default(deletion);
     let message = format!(
         "{} will start a new history, as set in spec.recovery.bootstrapFrom. First stopping the servers without a \
          Primary component, those of {}.",

@@ -25,7 +25,7 @@ fn with_keys() -> Cluster {
 }
 
 fn read(cluster: &Cluster, secret: &str, key: &str) -> String {
-    value(&cluster.secrets[secret], key).map(|value| String::from_utf8(value.0).unwrap()).unwrap_or_default()
+    value(&cluster.secrets[secret], key).map_or_default(|value| String::from_utf8(value.0).unwrap())
 }
 
 fn edit(cluster: &mut Cluster, secret: &str, key: &str, value: &str) {

@@ -33,7 +33,7 @@ impl History {
         }
 
         if let Some(at) = self.down_since.insert(name.to_owned(), None).flatten() {
-            let cause = self.cause(name, at).map(|cause| format!(" {cause}")).unwrap_or_default();
+            let cause = self.cause(name, at).map_or_default(|cause| format!(" {cause}"));
             let message = format!("Was down for {} s.{cause}", now.duration_since(at).as_secs());
             let failure = Incident { at, kind: IncidentKind::Failure, pod: name.to_owned(), message };
             self.last_failures.insert(name.to_owned(), failure);

@@ -29,7 +29,7 @@ impl Printer {
                 eprintln!("Importing: {progress}. {}", terminal::line(progress.message.trim()));
             }
         }
-        let lines = mover.preview().map(|it| lines(&it.preview)).unwrap_or_default();
+        let lines = mover.preview().map_or_default(|it| lines(&it.preview));
         for line in lines.difference(&self.preview) {
             eprintln!("Preview: {}", terminal::line(line));
         }

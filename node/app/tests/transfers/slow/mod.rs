@@ -24,7 +24,7 @@ impl Host {
         let folder = cluster.folder().to_owned();
         let library = folder.join("host.so");
         let source = tests_folder("transfers").join("slow/host.c");
-        run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source));
+        run(Command::new("cc").args(["-std=gnu2x", "-shared", "-fPIC", "-o"]).arg(&library).arg(source));
 
         let mut hosts = Vec::new();
         for (ordinal, member) in cluster.members.iter_mut().enumerate() {

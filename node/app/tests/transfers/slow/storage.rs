@@ -63,7 +63,7 @@ impl Files {
         }
         for client in (0..MEMBERS).map(|member| self.cluster.storage(member)) {
             until_true("all members have their copies", async || {
-                let nodes = client.check_nodes().await.map(|list| list.nodes).unwrap_or_default();
+                let nodes = client.check_nodes().await.map_or_default(|list| list.nodes);
                 nodes.iter().filter(|node| node.status == NodeState::Up && node.pending == 0).count()
                     == MEMBERS
             })

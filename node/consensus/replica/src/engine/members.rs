@@ -157,7 +157,7 @@ impl<S: StateMachine> Engine<S> {
             Stage::Identity { batch } if batch <= synced => {
                 if let Some(joining) = self.joining.take() {
                     for (group, (recovered, data)) in (0..).map(GroupId).zip(joining.groups) {
-                        let packs = self.loaded.remove(&group).map(|loaded| loaded.packs).unwrap_or_default();
+                        let packs = self.loaded.remove(&group).map_or_default(|loaded| loaded.packs);
                         let opened = OpenedGroup { recovered, snapshot: data.joined(), packs };
                         self.add_group(now, group, opened)?;
                     }

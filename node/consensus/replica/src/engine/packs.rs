@@ -73,7 +73,7 @@ impl EngineSettings {
 impl<S: StateMachine> Group<S> {
     /// All blobs, for a transfer or a backup.
     pub(super) fn pack_contents(&self) -> Vec<Content> {
-        self.machine.blobs().map(|blobs| blobs.contents(self.settings.pack_bytes())).unwrap_or_default()
+        self.machine.blobs().map_or_default(|blobs| blobs.contents(self.settings.pack_bytes()))
     }
 
     /// Packs for the blobs in memory, to be written with an own snapshot.

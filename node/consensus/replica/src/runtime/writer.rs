@@ -258,7 +258,7 @@ fn reopen<D: Disk>(store: Store<D>, identity: Option<&Identity>) -> Result<(Stor
 /// After a failed write or sync, the content of the disk is unknown. The state in memory must not be used, and a retry
 /// may succeed although the data was never written.
 fn end_process(error: &StoreError) -> ! {
-    let cause = std::error::Error::source(error).map(|source| format!(": {source}")).unwrap_or_default();
+    let cause = std::error::Error::source(error).map_or_default(|source| format!(": {source}"));
     tracing::error!("the disk failed, aborting the process: {error}{cause}");
     eprintln!("the disk failed, aborting the process: {error}{cause}");
     std::process::abort()

@@ -124,9 +124,8 @@ impl Store {
         let last = points.last().copied().unwrap_or(first);
         let next = self.first_after(last).await?;
         let earlier = whole_second(last);
-        let later = next
-            .map(|next| format!(", and the archive continues at {}", whole_second(next)))
-            .unwrap_or_default();
+        let later =
+            next.map_or_default(|next| format!(", and the archive continues at {}", whole_second(next)));
         let is_near = |time: Timestamp| last <= time && time.duration_since(last) <= AGE_MAX;
         if next.is_some_and(|next| time.is_none_or(|time| next <= time)) {
             Err(Error::new(format!(
@@ -318,5 +317,5 @@ fn name(from: Timestamp, to: Timestamp) -> String {
 }
 
 fn checksum(content: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(content))
+    hex::encode(Sha256::digest(content))
 }

@@ -125,7 +125,7 @@ impl Notes {
     /// Compares the definitions of a table or of the database. Each column and each key has a line.
     fn compare_lines(&mut self, source: &Definition, copy: &Definition) {
         let lines = |definition: &Definition| -> BTreeSet<String> {
-            let text = definition.statement().map(|statement| statement.with_innodb()).unwrap_or_default();
+            let text = definition.statement().map_or_default(|statement| statement.with_innodb());
             String::from_utf8_lossy(&text)
                 .lines()
                 .map(|line| line.trim_matches([' ', ',']).to_owned())

@@ -104,7 +104,7 @@ async fn read(connection: &mut Conn) -> Result<BTreeMap<String, Variable>, Error
     }
 
     // `SYSTEM` is another zone on each server, and one zone can have several names.
-    let system = variables.get("system_time_zone").map(|zone| zone.value.clone()).unwrap_or_default();
+    let system = variables.get("system_time_zone").map_or_default(|zone| zone.value.clone());
     if let Some(zone) = variables.get_mut("time_zone") {
         let days = YEARS.flat_map(|year| (1..=12).map(move |month| format!("'{year}-{month}-15'")));
         let times: Vec<_> =

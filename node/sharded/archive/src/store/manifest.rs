@@ -57,7 +57,7 @@ impl Ini {
             });
             sha1.update(format!("{}:{value}", json!(key)));
         }
-        let sha1 = format!("{:x}", sha1.chain_update("}}").finalize());
+        let sha1 = hex::encode(sha1.chain_update("}}").finalize());
         (ini.value("backrest", "backrest-checksum") == Some(sha1)).then_some(ini)
     }
 

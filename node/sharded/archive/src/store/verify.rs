@@ -5,6 +5,7 @@ use std::io::Read;
 use std::ops::Range;
 
 use bytes::Bytes;
+use digest_io::IoWrapper;
 use futures::TryStreamExt;
 use quartet_backup::{Bookmark, Download, Error, Folder, ReadAhead, VERIFIED_AT_ONCE};
 use ruzstd::decoding::StreamingDecoder;
@@ -191,7 +192,7 @@ async fn verify_object(pieces: &mut ReadAhead<'_>, object: &Folder, files: &[Sto
             at += part.len() as u64;
             sha1 = blocking(move || sha1.chain_update(part)).await?;
         }
-        if format!("{:x}", sha1.finalize()) != *wanted {
+        if hex::encode(sha1.finalize()) != *wanted {
             return Err(Error::Damaged(object.to_string()));
         }
     }
@@ -240,10 +241,10 @@ fn read_segments<'a>(wal: &'a Folder, segments: &'a [Segment]) -> ReadAhead<'a> 
 
 /// None if it cannot be decompressed.
 fn segment_sha1(mut compressed: &[u8]) -> Option<String> {
-    let (mut content, mut sha1) =
-        (StreamingDecoder::new(&mut compressed).ok()?.take(SEGMENT_BYTES + 1), Sha1::new());
+    let mut content = StreamingDecoder::new(&mut compressed).ok()?.take(SEGMENT_BYTES + 1);
+    let mut sha1 = IoWrapper(Sha1::new());
     std::io::copy(&mut content, &mut sha1).ok()?;
-    compressed.is_empty().then(|| format!("{:x}", sha1.finalize()))
+    compressed.is_empty().then(|| hex::encode(sha1.0.finalize()))
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
@@ -264,7 +265,7 @@ mod tests {
         let ranges = [0..3, 3..7, 7..30, 33..34, 34..50];
         let file = |range: &Range<usize>| Stored {
             range: range.start as u64..range.end as u64,
-            sha1: format!("{:x}", Sha1::digest(&content[range.clone()])),
+            sha1: hex::encode(Sha1::digest(&content[range.clone()])),
         };
         let names = ["first", "second", "third"];
         let objects: BTreeMap<String, Vec<Stored>> =
@@ -290,7 +291,7 @@ mod tests {
     fn a_segment_of_another_length_has_no_checksum() {
         let content = "a record of WAL".repeat(50);
         let whole = compress_to_vec(content.as_bytes(), CompressionLevel::Fastest);
-        assert_eq!(segment_sha1(&whole), Some(format!("{:x}", Sha1::digest(content))));
+        assert_eq!(segment_sha1(&whole), Some(hex::encode(Sha1::digest(content))));
         assert!((0..whole.len()).all(|length| segment_sha1(&whole[..length]).is_none()));
         assert_eq!(segment_sha1(&[&whole[..], b"more"].concat()), None);
     }

@@ -80,7 +80,7 @@ fn unpack(compressed: &[u8], mut into: File) -> io::Result<Option<String>> {
         let Ok(length) = content.read(&mut buffer) else { return Ok(None) };
         if length == 0 {
             into.sync_all()?;
-            return Ok(Some(format!("{:x}", sha1.finalize())));
+            return Ok(Some(hex::encode(sha1.finalize())));
         }
         sha1.update(&buffer[..length]);
         into.write_all(&buffer[..length])?;

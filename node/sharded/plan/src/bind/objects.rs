@@ -325,7 +325,7 @@ impl<'a> Finder<'a> {
     }
 
     fn casts_to_object(&self, cast: &TypeCast) -> bool {
-        let name = cast.type_name.as_ref().map(|name| last_name(&name.names)).unwrap_or_default();
+        let name = cast.type_name.as_ref().map_or_default(|name| last_name(&name.names));
         is_object_type(&name) || self.bound.functions.object_domains.contains(&name)
     }
 

@@ -313,7 +313,7 @@ fn merged_column(at: usize) -> String {
 /// A text that is equal for equal expressions, however they name their columns.
 fn comparable(node: &Node, references: &References) -> String {
     let renamed = references.renamed(node, |column| [column.relation, column.at].map(|it| it.to_string()));
-    renamed.node.as_ref().map(structure).unwrap_or_default()
+    renamed.node.as_ref().map_or_default(structure)
 }
 
 /// For each item of ORDER BY: the output that it sorts by, if there is one.

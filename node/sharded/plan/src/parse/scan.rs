@@ -163,7 +163,7 @@ impl Scan {
 
     /// Returns the name of the table.
     fn change(&mut self, table: Option<&RangeVar>, adds: bool) -> String {
-        let table = table.map(|table| table.relname.clone()).unwrap_or_default();
+        let table = table.map_or_default(|table| table.relname.clone());
         self.adds_to.extend(adds.then(|| table.clone()));
         self.targets.push(table.clone());
         (self.changes, self.writes) = (self.changes + 1, true);

@@ -81,8 +81,7 @@ pub fn with_lent_values(sql: &str) -> String {
         .iter()
         .map(|it| it.start.unsigned_abs() as usize..it.end.unsigned_abs() as usize)
         .collect();
-    let word =
-        |at: usize| spans.get(at).and_then(|span| sql.get(span.clone())).map(name_of).unwrap_or_default();
+    let word = |at: usize| spans.get(at).and_then(|span| sql.get(span.clone())).map_or_default(name_of);
     let (mut lent, mut copied) = (String::new(), 0);
     for at in
         (0..spans.len()).filter(|at| matches!(&word(*at)[..], "nextval" | "currval") && word(at + 1) == "(")

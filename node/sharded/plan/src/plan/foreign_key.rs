@@ -27,7 +27,7 @@ impl Statement {
 
 fn constraints(command: &Node) -> Vec<&Constraint> {
     match &command.node {
-        Some(NodeEnum::AlterTableCmd(command)) => command.def.as_deref().map(constraints).unwrap_or_default(),
+        Some(NodeEnum::AlterTableCmd(command)) => command.def.as_deref().map_or_default(constraints),
         Some(NodeEnum::ColumnDef(column)) => column.constraints.iter().flat_map(constraints).collect(),
         Some(NodeEnum::Constraint(key)) if key.contype() == ConstrType::ConstrForeign => vec![key],
         _ => Vec::new(),

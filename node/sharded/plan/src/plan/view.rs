@@ -39,7 +39,7 @@ impl ShardedView {
         let columns = shape.columns.iter().map(|column| column.name.clone()).collect();
         let mut table = Table { name: name.to_owned(), columns, ..like.clone() };
         table.placement.misplaced = key.is_none();
-        table.placement.sharding.as_mut()?.column = key.map(|(_, column)| column).unwrap_or_default();
+        table.placement.sharding.as_mut()?.column = key.map_or_default(|(_, column)| column);
         let is_simple = matches!(select.from[..], [only] if bound.table(only).is_some_and(|it| it.range.relname == like.name));
         if !is_simple || !is_plain || !like.is_guarded {
             return Some(Self { table, shape, base: None, can_insert: false });

@@ -115,6 +115,7 @@ fn acceptor() -> Result<TlsAcceptor, Failure> {
     let (now, lifetime) = (Timestamp::now(), SignedDuration::from_hours(24));
     let own = Pair::authority("Quartet relay", now, lifetime)?.issue(&BTreeSet::new(), now, lifetime)?;
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes())?];
+    #[expect(deprecated, reason = "the other provider would add a second library of cryptography")]
     let builder = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let config = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
     Ok(Arc::new(config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(own.key.as_bytes())?)?).into())

@@ -157,7 +157,7 @@ impl SlotKeeper {
         *missing_since = lacks_copies.then(|| missing_since.unwrap_or_else(Instant::now));
 
         report.is_kept = kept.is_some();
-        report.electable = kept.map(electable).unwrap_or_default();
+        report.electable = kept.map_or_default(electable);
         report.delays_switchover = missing_since.is_some_and(|since| since.elapsed() < COPY_WAIT_MAX);
         Ok(report)
     }

@@ -89,7 +89,7 @@ pub(crate) async fn connect_for(
         .await?;
 
     // The owner's name may be too long to be a part of another.
-    let digest = format!("{:x}", Sha256::digest(owner));
+    let digest = hex::encode(Sha256::digest(owner));
     let job = format!("guard {digest:.16}");
     let name = create_role(admin, &job, "", &[owner.to_owned()]).await?;
     let unprivileged = shards.log_in(&name, database, &admin.target).await;

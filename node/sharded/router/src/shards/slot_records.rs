@@ -90,7 +90,7 @@ impl SlotRecords {
             missing.take(RECORDS_MAX.saturating_sub(existing)).chain(in_topology.keys()).collect();
 
         for key in keys {
-            let expected = in_topology.get(key).map(for_role).unwrap_or_default();
+            let expected = in_topology.get(key).map_or_default(for_role);
             if in_role.get(key).cloned().unwrap_or_default() != expected {
                 self.update(shards, key, Record::clone).await?;
             }

@@ -41,7 +41,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn shard<T: Default>(&self, shard: u16, read: impl FnOnce(&Shard) -> T) -> T {
-        self.view.borrow().shards.get(usize::from(shard)).map(read).unwrap_or_default()
+        self.view.borrow().shards.get(usize::from(shard)).map_or_default(read)
     }
 
     /// The shard's primary, if its lease is valid.

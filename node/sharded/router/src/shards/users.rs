@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use quartet_client::additions::{Additions, Entry};
 use quartet_client::rights::UserAccess;
 use quartet_pgwire::{SqlError, SqlState};

@@ -122,7 +122,7 @@ fn replace_structure(job: &mut Job) -> Done {
     let before = job.structure.replace(Structure::new(bytes.clone()));
 
     let value = Some(Value { bytes: "head".into(), expires_at: None, revision: 0 });
-    let answer = before.map(|structure| structure.encode()).unwrap_or_default();
+    let answer = before.map_or_default(|structure| structure.encode());
     Done { value, change: Change::InMemory, existed: true, answer, shared: Vec::new() }
 }
 

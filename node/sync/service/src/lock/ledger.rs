@@ -103,7 +103,7 @@ impl Ledger {
     }
 
     pub(super) fn resources_of(&self, owner: &str) -> Vec<Name> {
-        self.owners.get(owner).map(|resources| resources.iter().cloned().collect()).unwrap_or_default()
+        self.owners.get(owner).map_or_default(|resources| resources.iter().cloned().collect())
     }
 
     pub(super) fn held(&self) -> usize {

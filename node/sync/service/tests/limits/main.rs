@@ -91,7 +91,7 @@ impl Backlog {
     fn consume(&mut self, partition: u16) -> bool {
         let messages = self.member.consume(partition);
         for message in &messages {
-            assert!(self.published.remove(&(partition, message.id)) == Some(message.body.clone()));
+            assert_eq!(self.published.remove(&(partition, message.id)), Some(message.body.clone()));
         }
         !messages.is_empty()
     }

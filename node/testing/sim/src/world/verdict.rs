@@ -90,9 +90,7 @@ impl World {
         let members = self.hosts.values().filter_map(|host| Some(&host.running.as_ref()?.member));
         let newest = members.max_by_key(|member| member.report().groups.first().map(|group| group.applied));
         let machine = newest.and_then(|member| member.machine(GroupId(0)));
-        check(system.as_ref(), &|query| {
-            machine.map(|it| it.query(LogTime::default(), query)).unwrap_or_default()
-        })
+        check(system.as_ref(), &|query| machine.map_or_default(|it| it.query(LogTime::default(), query)))
     }
 
     pub(super) fn not_recovered(&self) -> Violation {

@@ -176,7 +176,7 @@ fn follow_up(view: &ClusterView<'_>, id: Uuid, operation: &Operation, decision: 
                  permission by deleting the pod of {name}.",
                 view.name(wanted.ordinal)
             );
-            let delete = view.pod(ordinal).map(rollout::restart).unwrap_or_default();
+            let delete = view.pod(ordinal).map_or_default(rollout::restart);
             Some(Plan::wait(Reason::Recovering, message).deleting(delete).after(RECHECK))
         }
         None => None,
@@ -244,10 +244,10 @@ fn finish(view: &ClusterView<'_>, permission: Permission, cluster: Uuid) -> Plan
             )
         } else {
             // `begunFrom` and `steppedOver` stay as long as the history is the same.
-            let status = Some(&view.status).filter(|_| view.cluster == Some(cluster));
+            let status = (view.cluster == Some(cluster)).then_some(&view.status);
             (
                 status.and_then(|status| status.begun_from.clone()),
-                status.map(|status| status.stepped_over.clone()).unwrap_or_default(),
+                status.map_or_default(|status| status.stepped_over.clone()),
                 format!("{name} has bootstrapped the Primary component."),
             )
         };

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use quartet_raft::MemberId;
 use quartet_security::{Security, WriteHalf};
-use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -77,12 +76,12 @@ impl Link {
         }
     }
 
-    async fn report_gone(&self) -> Result<(), SendError<Input>> {
+    async fn report_gone(&self) -> Result<(), PeerError> {
         if self.bulk {
             return Ok(());
         }
         tracing::info!("member {} refuses connections: its process has ended", self.peer);
-        self.inputs.send(Input::Event(Event::Gone { peer: self.peer })).await
+        self.inputs.send(Input::Event(Event::Gone { peer: self.peer })).await.map_err(|_| PeerError::Stopped)
     }
 
     /// Logs each kind of error once, only for the message connection, and not while a member is just starting or

@@ -41,7 +41,7 @@ pub(super) struct Pushdown {
 pub(super) fn find(bound: &Bound<'_>, queries: &[Query<'_>]) -> HashMap<RelationId, Pushdown> {
     let mut pushdowns = HashMap::new();
     for query in queries.iter().filter(|query| !matches!(query.node, Some(NodeRef::MergeStmt(_)))) {
-        let parts = query.condition.map(conjuncts).unwrap_or_default();
+        let parts = query.condition.map_or_default(conjuncts);
         for item in &query.from {
             add_item(bound, *item, Conditions::all(&parts), &mut pushdowns);
         }
@@ -117,7 +117,7 @@ fn add_item(
             }
         }
         Origin::Join(join) => {
-            let on = join.node.quals.as_deref().map(conjuncts).unwrap_or_default();
+            let on = join.node.quals.as_deref().map_or_default(conjuncts);
             let filters_and_on = [conditions.filters, &on].concat();
 
             // An outer join keeps the rows of one side although they fail ON. It pads the other side with NULLs where a

@@ -86,7 +86,7 @@ impl Proof<'_> {
     /// Checks a condition, and returns the pairs of groups whose keys it makes equal.
     fn links(&self, condition: Option<&Node>, scope: Scope<'_>) -> Option<Vec<[usize; 2]>> {
         let (mut links, mut calls) = (Vec::new(), Calls::default());
-        for part in condition.map(conjuncts).unwrap_or_default() {
+        for part in condition.map_or_default(conjuncts) {
             // Another shard could only turn false into NULL, and both remove the row.
             if let Some(NodeEnum::SubLink(test)) = &part.node
                 && test.sub_link_type() == SubLinkType::AnySublink

@@ -292,11 +292,7 @@ async fn read(instance: &mut ServerConnection, rewriting: bool) -> Result<(Snaps
 
 fn recall(origin: &Origin) -> Arc<Relations> {
     let known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    known
-        .iter()
-        .find(|(other, _)| other == origin)
-        .map(|(_, relations)| relations.clone())
-        .unwrap_or_default()
+    known.iter().find(|(other, _)| other == origin).map_or_default(|(_, relations)| relations.clone())
 }
 
 fn remember(origin: &Origin, relations: Relations) {

@@ -315,7 +315,7 @@ impl Connections {
         let facts = match row.await.as_deref() {
             Some([limit, facts, defaults]) => {
                 router.pool.resize(limit.parse().ok(), router.shards.settings.borrow().routers);
-                self.defaults = Defaults::parse(defaults).map(Into::into).unwrap_or_default();
+                self.defaults = Defaults::parse(defaults).map_or_default(Into::into);
                 format!("{facts}{defaults}")
             }
             // It shares with no other session.

@@ -190,7 +190,7 @@ impl Session {
         let tag = self.run_statement(&portal.prepared, &portal.bind, describe).await;
         self.client.holds_output = held_output;
         let mut rest =
-            earlier_output.map(|output| std::mem::replace(&mut self.client.out, output)).unwrap_or_default();
+            earlier_output.map_or_default(|output| std::mem::replace(&mut self.client.out, output));
 
         portal.stage = match (&tag, std::mem::take(&mut self.shard_portals)) {
             (Ok(tag), on_shards) if on_shards.is_empty() => Stage::Started(rest, tag.clone()),

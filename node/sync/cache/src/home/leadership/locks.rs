@@ -130,7 +130,7 @@ impl Leadership {
             }
             self.resume_listings(step);
         }
-        let unblocked = claim.map(|claim| self.withdraw(step, transaction, claim)).unwrap_or_default();
+        let unblocked = claim.map_or_default(|claim| self.withdraw(step, transaction, claim));
 
         for key in keys {
             let Some(entry) = self.directory.get_mut(&key) else { continue };

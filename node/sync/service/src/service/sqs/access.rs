@@ -122,7 +122,7 @@ impl Signer<'_> {
                 headers.get_all(name).iter().map(|value| trimmed(value.as_bytes())).collect();
             request.extend([name.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
         }
-        request.extend(format!("\n{signed}\n{:x}", Sha256::digest(body)).bytes());
+        request.extend(format!("\n{signed}\n{}", hex::encode(Sha256::digest(body))).bytes());
         let scope = format!("{}/{region}/sqs/aws4_request", self.time.get(..8).unwrap_or_default());
         let expected = signature(&self.token.token, self.time, &scope, &request);
         if bool::from(expected.as_bytes().ct_eq(given.as_bytes())) { Ok(()) } else { Err(wrong()) }

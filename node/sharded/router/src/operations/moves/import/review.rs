@@ -60,7 +60,7 @@ impl Mover {
     /// `import.accept`. Nothing is accepted while its file cannot be read.
     pub fn import_accepted(&self) -> Accepted {
         let additions = Additions::read(&self.options.passwords);
-        additions.map(|additions| additions.import_accept.iter().collect()).unwrap_or_default()
+        additions.map_or_default(|additions| additions.import_accept.iter().collect())
     }
 
     pub(super) async fn until_accepted_changes(&self, before: &Accepted) {

@@ -172,7 +172,7 @@ impl Sides {
 
     fn not_carried(&self, Key { role, name }: &Key, value: &str) -> Difference {
         let shown = if name.contains('.') { String::new() } else { format!(" = {value}") };
-        let whose = role.as_ref().map(|role| format!(" of {role}")).unwrap_or_default();
+        let whose = role.as_ref().map_or_default(|role| format!(" of {role}"));
         let message = format!("The setting {name}{shown}{whose} is not imported.");
 
         let decides_all_rights = name == "role" && role.is_none();

@@ -134,7 +134,7 @@ impl Output {
 
 /// The first line of a plan ends with `rows=N loops=1`.
 fn returned_rows(plan: &Buffered) -> usize {
-    let top = plan.rows.first().map(|row| String::from_utf8_lossy(row)).unwrap_or_default();
+    let top = plan.rows.first().map_or_default(|row| String::from_utf8_lossy(row));
     top.rsplit("rows=").next().and_then(|rest| rest.split([' ', '.']).next()?.parse().ok()).unwrap_or(0)
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Request<'a> {
 
 impl Request<'_> {
     fn name(&self) -> String {
-        self.number.map(|number| format!("q{number}")).unwrap_or_default()
+        self.number.map_or_default(|number| format!("q{number}"))
     }
 
     /// Sends the whole request.
