@@ -179,6 +179,18 @@ class Promises(unittest.TestCase):
         printed = subprocess.check_output([sys.executable, "-c", script], text=True)
         self.assertEqual(printed.split(), [f'"{hashlib.md5(b"next").hexdigest()}"', "0"])
 
+    def test_urls_and_forms_may_have_headers_that_are_not_ascii(self):
+        name = 'attachment; filename="é.pdf"'
+        form = v4.generate_presigned_post(B, "named", {"x-amz-meta-name": name}, [{"x-amz-meta-name": name}])
+        self.assertEqual(http.request("POST", form["url"], fields=[*form["fields"].items(), ("file", ("a", b"a"))]).status, 204)
+        for presigner in s3, v4:
+            url = presigner.generate_presigned_url("get_object", {"Bucket": B, "Key": "named", "ResponseContentDisposition": name})
+            answer = http.request("GET", url)
+            self.assertEqual((answer.status, answer.data), (200, b"a"))
+            for header in "content-disposition", "x-amz-meta-name":
+                self.assertEqual(answer.headers[header].encode("latin-1").decode(), name)
+            self.assertEqual(http.request("GET", url.replace(".pdf", ".exe")).status, 403)
+
     def test_headers_are_returned_as_they_were_sent(self):
         names = ["content-disposition", "expires", "cache-control", "content-type", "content-language", "x-amz-meta-a"]
         values = ['attachment; filename="é.pdf"', "0", "-1", "2030-01-01T00:00:00Z", "=?x?Q?=?="]

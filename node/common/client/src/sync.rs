@@ -180,7 +180,7 @@ impl SyncClient {
         waits_ms: Option<u64>,
     ) -> Result<A, ClientError> {
         if let Some(key) = &self.key {
-            request = request.header("idempotency-key", key);
+            request = request.header("idempotency-key", key.as_bytes());
         }
         let timeout = self.timeout + Duration::from_millis(waits_ms.unwrap_or(0));
         json(accepted(request.timeout(timeout).send().await).await?).await

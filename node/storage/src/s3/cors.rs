@@ -88,7 +88,11 @@ impl Api {
             (header::VARY, "origin, access-control-request-headers, access-control-request-method".into()),
         ];
         let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
-        Some(headers.filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?))).collect())
+        Some(
+            headers
+                .filter_map(|(name, value)| Some((name, HeaderValue::try_from(value.into_bytes()).ok()?)))
+                .collect(),
+        )
     }
 
     pub(super) async fn cors(

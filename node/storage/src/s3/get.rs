@@ -195,7 +195,8 @@ fn response_headers<T>(request: &S3Request<T>, object: &Object) -> HeaderMap {
     let parameters = request.extensions.get::<Parameters>().into_iter().flat_map(|it| &it.0);
     for (name, value) in parameters.filter_map(|(name, value)| Some((name.strip_prefix("response-")?, value)))
     {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+        {
             headers.insert(name, value);
         }
     }

@@ -36,7 +36,7 @@ pub(super) fn all<T>(request: &mut S3Request<T>) -> S3Result<HeaderMap> {
             || name == "x-amz-tagging"
             || (algorithm_of_header(&name).is_some() && value != "AAAAAA==")
         {
-            let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
+            let header = HeaderName::try_from(&name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             headers.extend([
                 header.ok_or_else(|| s3_error!(InvalidArgument, "{name:?} is not a valid header"))?
             ]);

@@ -14,8 +14,6 @@ use s3s::{Body, HttpRequest, S3Request, S3Response, S3Result, TrailingHeaders, d
 use super::gate::SIGNATURES;
 use super::{Api, Host, headers};
 
-const ODD_PARAMETER: &str = "response-expires";
-
 /// Extension of a request: these headers, as they were sent.
 #[derive(Clone)]
 struct OddHeaders(HeaderMap);
@@ -43,6 +41,12 @@ fn is_odd(name: &str, value: &HeaderValue, is_repeated: impl Fn() -> bool) -> bo
     }
 }
 
+/// `pair`: `NAME=VALUE` of a query, as it was sent. Such a parameter asks for an odd header in the answer.
+fn is_odd_parameter(pair: &str) -> bool {
+    let pair = percent_decode_str(pair).decode_utf8_lossy();
+    pair.starts_with("response-expires") || (pair.starts_with("response-") && !pair.is_ascii())
+}
+
 /// Returns whether the request needs two passes.
 pub(super) fn prepare(request: &mut Request) -> bool {
     let all = request.headers();
@@ -50,7 +54,7 @@ pub(super) fn prepare(request: &mut Request) -> bool {
         .iter()
         .filter(|(name, value)| is_odd(name.as_str(), value, || all.get_all(*name).iter().count() > 1));
     let odd: HeaderMap = odd.map(|(name, value)| (name.clone(), value.clone())).collect();
-    if odd.is_empty() && !request.uri().query().is_some_and(|query| query.contains(ODD_PARAMETER)) {
+    if odd.is_empty() && !request.uri().query().unwrap_or_default().split('&').any(is_odd_parameter) {
         return false;
     }
     for (name, value) in request.headers_mut().iter_mut() {
@@ -58,7 +62,7 @@ pub(super) fn prepare(request: &mut Request) -> bool {
         if odd.contains_key(name)
             && str::from_utf8(value.as_bytes()).is_err()
             && let Ok(signed) =
-                value.as_bytes().iter().copied().map(char::from).collect::<String>().try_into()
+                value.as_bytes().iter().copied().map(char::from).collect::<String>().into_bytes().try_into()
         {
             *value = signed;
         }
@@ -99,7 +103,7 @@ impl S3Route for Api {
         }
         let pairs = first.uri.query().unwrap_or_default().split('&').filter(|pair| {
             let name = percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy();
-            name != ODD_PARAMETER && !SIGNATURES.contains(&&*name)
+            !is_odd_parameter(pair) && !SIGNATURES.contains(&&*name)
         });
         let target = format!("{}?{}", first.uri.path(), pairs.collect::<Vec<_>>().join("&"));
         head.uri = target.parse().map_err(|_| s3_error!(InvalidURI))?;

@@ -217,7 +217,7 @@ impl Fields {
                     ));
                 }
             }
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             let (name, value) = header
                 .ok_or_else(|| s3_error!(InvalidArgument, "the field {name:?} is not a valid header"))?;
             all.append(name, value);
