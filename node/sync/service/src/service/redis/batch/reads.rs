@@ -6,8 +6,8 @@
 //! The runs of several homes happen at different moments. So they are sent twice, and count only if no key has changed
 //! between them. Locks would make the readers of the same keys take turns.
 
-use quartet_redis::Reply;
 use quartet_redis::operation::Slot;
+use quartet_redis::{REPLY_BYTES_MAX, Reply};
 
 use super::runs::{Answers, Purpose};
 use super::{Batch, KeySteps};
@@ -27,12 +27,19 @@ impl Batch<'_> {
         let values = self.service.cache.held_values(&names)?;
         self.service.metrics.cache_hits(keys.len() as u64);
 
-        let mut replies = Vec::with_capacity(keys.len());
+        let mut replies: Vec<Vec<Reply>> = Vec::with_capacity(keys.len());
         for (key, value) in keys.iter().zip(values) {
             let mut slot = Slot { value: Some(value), ..Slot::default() };
             replies.push(key.steps.iter().map(|step| slot.apply(step)).collect());
         }
-        Some(self.keep_all(keys, Ok(replies)).await)
+
+        // All at once: a share that grows in steps would wait while it holds the memory for medium ones.
+        let bytes: usize = replies.iter().flatten().map(Reply::size_bytes).sum();
+        let replies = match self.memory.hold(bytes.min(REPLY_BYTES_MAX)).await {
+            Ok(()) => Ok(replies),
+            Err(no_memory) => Err(no_memory.into()),
+        };
+        Some(self.keep_all(keys, replies).await)
     }
 
     pub(super) fn lacks_many_lines(&self, keys: &[KeySteps]) -> bool {

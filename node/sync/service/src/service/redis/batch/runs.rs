@@ -89,6 +89,11 @@ impl Batch<'_> {
         let reports = join_all(parts.iter().map(|part| part.send(service, purpose, first_limit(part)))).await;
         let has_effect = purpose == Purpose::Write && reports.iter().any(Result::is_ok);
 
+        // A run that was too large has brought nothing, so its memory is free for others during the wait.
+        let too_large = reports.iter().flatten().filter(|report| report.oversize_bytes > 0).count();
+        held_bytes -= too_large * (reply_bytes / parts.len());
+        self.memory.try_hold(held_bytes);
+
         let mut answers = Answers { replies: vec![Vec::new(); keys.len()], stamps: Vec::new() };
         for (part, report) in parts.iter().zip(reports) {
             let mut report = report.map_err(|error| if has_effect { Reply::unknown() } else { error })?;
