@@ -27,8 +27,8 @@ pub(super) enum Dns {
 struct Zone {
     state: Dns,
     addresses: BTreeMap<String, Ipv4Addr>,
-    /// Who has received which address.
-    answered: BTreeSet<(Ipv4Addr, Ipv4Addr)>,
+    /// Who has received an answer about which address, and whether it had asked for IPv4.
+    answered: BTreeSet<(Ipv4Addr, Ipv4Addr, bool)>,
 }
 
 pub(super) struct Network {
@@ -93,11 +93,13 @@ impl Network {
         self.zone.lock().unwrap().state = state;
     }
 
-    /// Whether DNS has told each pod the addresses of all others.
+    /// Whether DNS has told each pod the addresses of all others. A lookup also fails if only its answer for IPv6 is missing.
     pub(super) fn have_found_each_other<'a>(&self, pods: impl Iterator<Item = &'a Pod>) -> bool {
         let all: Vec<_> = pods.map(|pod| pod.ip).collect();
         let answered = &self.zone.lock().unwrap().answered;
-        all.iter().all(|one| all.iter().all(|other| one == other || answered.contains(&(*one, *other))))
+        let knows =
+            |one, other| [true, false].iter().all(|is_ipv4| answered.contains(&(one, other, *is_ipv4)));
+        all.iter().all(|one| all.iter().all(|other| one == other || knows(*one, *other)))
     }
 }
 
@@ -150,8 +152,8 @@ impl Zone {
         if let Some(address) = address {
             // The question again, a TTL of 0, and the length of the address.
             answer.extend([question, &[0, 0, 0, 0, 0, 4], &address.octets()].concat());
-            self.answered.insert((pod, address));
         }
+        self.answered.extend(known.map(|address| (pod, address, asks_for_ipv4)));
         Some(answer)
     }
 }
