@@ -16,6 +16,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
+// Only their features are needed, as Cargo.toml explains.
+use {fantoccini as _, png as _};
 
 use crate::servers::{Program, Servers};
 use crate::workloads::Workloads;
