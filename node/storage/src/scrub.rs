@@ -170,8 +170,8 @@ async fn held(
     after: Option<Uuid>,
     until: Uuid,
 ) -> Result<(Vec<File>, Option<Uuid>), NamingError> {
-    let (after, until) = (after.map_or_default(Vec::from), until.into());
-    let query = query::Kind::Held(Held { node: storage.view.node.into(), after, until });
+    let after = after.map_or_default(Vec::from);
+    let query = query::Kind::Held(Held { node: storage.view.node.into(), after, until: until.into() });
     let found = storage.names.records(query).await?.ok_or_else(unexpected_answer)?;
     let last = Uuid::from_slice(&found.last).ok().filter(|_| found.more);
     Ok((found.files.into_iter().map(names::file).collect::<Result<_, _>>()?, last))

@@ -124,7 +124,8 @@ impl Seen {
                 member.checked_backups(Some(ordinal) == checker).await
             };
             let answers = ask_each(ctx, view.members, ask).await;
-            self.checks = checker.and_then(|it| answers.get(&it)).map_or_default(|it| it.checks.clone());
+            let answer = checker.and_then(|member| answers.get(&member));
+            self.checks = answer.map_or_default(|report| report.checks.clone());
             self.reports = Some(answers);
             Box::pin(self.ask_standby(ctx, view)).await;
         }

@@ -106,7 +106,7 @@ pub(super) fn bucket(
         return Err(wrong(Reason::SecretInvalid, why.into()));
     }
 
-    let metadata = secret.map_or_default(|it| it.metadata.clone());
+    let metadata = secret.map_or_default(|secret| secret.metadata.clone());
     let addressing = if is_virtual { " virtualHost" } else { "" };
     let revision = format!("{bucket:?} {:?} {:?}{addressing}", metadata.uid, metadata.resource_version);
     Ok((bucket, revision))

@@ -132,7 +132,8 @@ impl Bucket {
     }
 
     async fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Vec<u8>> {
-        let (target, payload) = (format!("/{}{path}", self.name), hex::encode(Sha256::digest(&body)));
+        let target = format!("/{}{path}", self.name);
+        let payload = hex::encode(Sha256::digest(&body));
         let headers = self.key.sign(method.as_str(), &self.address, &target, &payload, Timestamp::now());
         let http = quartet_client::http().timeout(REQUEST_DEADLINE).build()?;
         let request = http.request(method, format!("http://{}{target}", self.address)).body(body);

@@ -34,7 +34,11 @@ impl Votes {
         let has_message = !error.split(CODE).next()?.trim().is_empty();
         let codes = error_codes(error);
         let is_of_session = codes.iter().any(|code| OF_SESSION.contains(code));
-        self.failed = (!is_of_session || self.failed == Some(position)).then_some(position);
+        if !is_of_session {
+            self.failed = Some(position);
+        } else if self.failed != Some(position) {
+            self.failed = None;
+        }
         if has_message && !codes.is_empty() {
             // Rows have always succeeded on their own member.
             self.split = Some(position);

@@ -90,7 +90,9 @@ fn list<R: Record>(table: &Table<R>, listing: &Listing, found: &mut Objects) -> 
                 break;
             }
             if records.len() + found.prefixes.len() == *limit as usize {
-                found.next = (*limit > 0).then_some(last);
+                if *limit > 0 {
+                    found.next = Some(last);
+                }
                 return records;
             }
             common.as_deref().unwrap_or(key).clone_into(&mut last);

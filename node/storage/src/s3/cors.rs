@@ -84,7 +84,7 @@ impl Api {
             (header::ACCESS_CONTROL_ALLOW_METHODS, rule.allowed_methods.join(", ")),
             (header::ACCESS_CONTROL_ALLOW_HEADERS, asked.headers.join(", ")),
             (header::ACCESS_CONTROL_EXPOSE_HEADERS, rule.expose_headers.unwrap_or_default().join(", ")),
-            (header::ACCESS_CONTROL_MAX_AGE, rule.max_age_seconds.map_or_default(|it| it.to_string())),
+            (header::ACCESS_CONTROL_MAX_AGE, rule.max_age_seconds.map_or_default(|age| age.to_string())),
             (header::VARY, "origin, access-control-request-headers, access-control-request-method".into()),
         ];
         let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());

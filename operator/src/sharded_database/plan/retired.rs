@@ -18,7 +18,8 @@ pub(super) fn remove(
     inputs: &Inputs,
     plan: &mut Plan,
 ) {
-    let (spec, backups) = (&valid.spec, obj.status.as_ref().map_or_default(|it| it.backup.clone()));
+    let spec = &valid.spec;
+    let backups = obj.status.as_ref().map_or_default(|status| status.backup.clone());
     let is_healthy = matches!(plan.reason, Reason::Settled | Reason::SchemaRefused);
     for (retired, shards) in seen.moves.record.retired.iter().zip(&seen.moves.retired) {
         let is_expired = is_expired(retired, spec.common.backup.as_ref().map(|_| &backups), inputs.now)

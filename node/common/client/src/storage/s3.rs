@@ -111,7 +111,8 @@ mod tests {
         let secret_access_key = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into();
         let key =
             S3Key { access_key_id: "example".into(), secret_access_key, buckets: None, read_only: true };
-        let (empty, time) = (hex::encode(Sha256::digest("")), "2013-05-24T00:00:00Z".parse().unwrap());
+        let empty = hex::encode(Sha256::digest(""));
+        let time = "2013-05-24T00:00:00Z".parse().unwrap();
         let [.., (_, authorization)] =
             key.sign("GET", "examplebucket.s3.amazonaws.com", "/?max-keys=2&prefix=J", &empty, time);
         assert!(authorization.ends_with("=34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"));

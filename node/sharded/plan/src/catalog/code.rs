@@ -252,11 +252,11 @@ impl Code {
 
     /// The effects of the code that a change of the relation runs. Where that code may run is checked with the relation itself.
     fn of_change(&self, name: &str) -> Effects {
-        self.relations.get(name).map_or_default(|it| it.write.on_session())
+        self.relations.get(name).map_or_default(|relation| relation.write.on_session())
     }
 
     fn of_relation(&self, name: &str, sharded: &BTreeSet<&str>) -> Effects {
-        let read = self.relations.get(name).map_or_default(|it| it.read);
+        let read = self.relations.get(name).map_or_default(|relation| relation.read);
         if sharded.contains(name) { read | Effects::SHARDED } else { read }
     }
 

@@ -104,7 +104,7 @@ pub fn effects_for_key(schema: &Schema, statement: &Statement) -> Effects {
         when(word == "execute", Effects::DYNAMIC)
             | when(is_view || schema.table(word).is_some(), Effects::SHARDED)
             | when(inserts && has_sequence, Effects::SEQUENCE)
-            | schema.relations.get(word).map_or_default(|it| it.read | it.write)
+            | schema.relations.get(word).map_or_default(|relation| relation.read | relation.write)
     };
     schema.called(&Scan { is_block: false, ..scan.clone() })
         | when(schema.uses_central_default(scan), Effects::SEQUENCE)

@@ -195,7 +195,10 @@ fn constants(query: &Query<'_>, at: usize) -> Option<Vec<Key>> {
     if !select.values_lists.is_empty() {
         return select.values_lists.iter().map(|row| Key::of(items(row).get(at)?)).collect();
     }
-    query.groups.is_empty().then_some(vec![Key::of(output.value?)?])
+    if !query.groups.is_empty() {
+        return None;
+    }
+    Some(vec![Key::of(output.value?)?])
 }
 
 /// What an equality compares: the two sides, or the fields of two rows.

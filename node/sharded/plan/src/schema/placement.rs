@@ -145,7 +145,8 @@ impl Sharding {
             KeyType::Uuid => format!("pg_catalog.textin(pg_catalog.uuid_out({column}))"),
         };
         let first = |shard: u16| (u128::from(shard) << 64).div_ceil(self.shards.into());
-        let (from, to) = (first(shard), (shard + 1 < self.shards).then(|| first(shard + 1)));
+        let from = first(shard);
+        let to = (shard + 1 < self.shards).then(|| first(shard + 1));
         let alternatives = match &self.method {
             Method::Range(ranges) => {
                 let number = match self.key {

@@ -89,6 +89,6 @@ impl Volumes {
             }
         }
         let is_idle = progress.removed.is_empty() && progress.copied.is_empty() && progress.failed.is_empty();
-        self.0[own].progress = (!is_idle).then_some(progress);
+        self.0[own].progress = if is_idle { None } else { Some(progress) };
     }
 }

@@ -244,7 +244,7 @@ fn finish(view: &ClusterView<'_>, permission: Permission, cluster: Uuid) -> Plan
             )
         } else {
             // `begunFrom` and `steppedOver` stay as long as the history is the same.
-            let status = (view.cluster == Some(cluster)).then_some(&view.status);
+            let status = if view.cluster == Some(cluster) { Some(&view.status) } else { None };
             (
                 status.and_then(|status| status.begun_from.clone()),
                 status.map_or_default(|status| status.stepped_over.clone()),
