@@ -15,9 +15,12 @@ from urllib.parse import quote
 from xml.etree import ElementTree
 
 import urllib3
+from botocore.auth import S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from botocore.session import get_session
-from clients import B, FILES, MEMBERS, client, code, http, read, s3, signed, until, v4
+from clients import B, FILES, MEMBERS, SECRET, client, code, http, read, s3, signed, until, v4
 
 
 def crc32(content):
@@ -190,6 +193,14 @@ class Promises(unittest.TestCase):
             for header in "content-disposition", "x-amz-meta-name":
                 self.assertEqual(answer.headers[header].encode("latin-1").decode(), name)
             self.assertEqual(http.request("GET", url.replace(".pdf", ".exe")).status, 403)
+
+    def test_the_query_of_a_presigned_upload_may_have_metadata_that_is_not_ascii(self):
+        # The SDK for JavaScript moves metadata into the query. boto3 leaves it in headers, and refuses such a value.
+        request = AWSRequest("PUT", f"{MEMBERS[0]}/{B}/moved?x-amz-meta-name={quote('é.pdf')}")
+        S3SigV4QueryAuth(Credentials("app", SECRET), "s3", "us-east-1").add_auth(request)
+        self.assertEqual(http.request("PUT", request.url, body=b"a").status, 200)
+        stored = signed("HEAD", f"/{B}/moved").headers["x-amz-meta-name"]
+        self.assertEqual(stored.encode("latin-1").decode(), "é.pdf")
 
     def test_headers_are_returned_as_they_were_sent(self):
         names = ["content-disposition", "expires", "cache-control", "content-type", "content-language", "x-amz-meta-a"]
