@@ -11,7 +11,7 @@ use rustix::process::{Pid, kill_process};
 use crate::wait::{PAUSE, WAIT_TIMEOUT, until};
 
 /// How much of its log a process prints when a test fails.
-const LOG_LINES: usize = 40;
+const LOG_LINES: usize = 100;
 
 /// `quartet-node`. Cargo builds it only for the tests of its own package.
 pub fn node() -> Command {
@@ -123,7 +123,9 @@ impl Process {
 
     pub fn print_end_of_log(&self) {
         let output = self.output();
-        let lines: Vec<_> = output.lines().collect();
+        let mut lines: Vec<_> = output.lines().collect();
+        // A server that waits can repeat one message every second, which would push the cause out of the end.
+        lines.dedup_by_key(|line| line.split_once(' ').map_or(*line, |(_time, message)| message));
         println!(
             "--- {}\n{}",
             self.log().display(),
