@@ -127,6 +127,32 @@ fn a_write_that_has_waited_for_a_new_trigger_leaves_nothing_to_other_clients() {
 }
 
 #[test]
+fn a_read_of_a_view_that_has_just_changed_leaves_nothing_to_other_clients() {
+    const MIGRATION: &str = "CREATE FUNCTION mark() RETURNS int LANGUAGE plpgsql
+          AS 'BEGIN SET work_mem = 77; CREATE TEMP TABLE scratch (); PERFORM pg_advisory_lock(1); RETURN 7; END';
+        CREATE OR REPLACE VIEW shown AS SELECT mark() AS x";
+    const STATE: &str = "SELECT concat_ws(' ', current_setting('work_mem'), to_regclass('pg_temp.scratch'), \
+        (SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()))";
+
+    shared().block_on(async {
+        let cluster = tiny_pool_of(1).await;
+        let reader = cluster.client().await;
+        let others = futures::future::join_all((0..SLOTS).map(|_| cluster.client())).await;
+        assert_eq!(lines(&reader, "TABLE shown").await, ["0"]);
+
+        // No router announces this migration.
+        run(&cluster.shards[0].client("postgres").await, MIGRATION).await;
+        assert_eq!(lines(&reader, "TABLE shown").await, ["7"]);
+
+        // Together they need every connection.
+        for other in &others {
+            run(other, "BEGIN").await;
+            assert_eq!(lines(other, STATE).await, ["4MB"]);
+        }
+    });
+}
+
+#[test]
 fn too_many_settings_fail_their_statement_before_the_commit() {
     shared().block_on(async {
         let cluster = tiny_pool_of(1).await;

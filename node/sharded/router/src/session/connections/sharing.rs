@@ -1,8 +1,8 @@
 //! Decides when a session returns its connections to the pool.
 //!
-//! After plain reads, it does so at once. Every other statement may have left state behind, so the session keeps its
-//! connections until another one needs them. Then it asks PostgreSQL what is left: settings follow the session, and other
-//! state pins it. The next session resets the connection in any case.
+//! With several shards, it does so at once after plain reads. Every other statement may have left state behind, so the
+//! session keeps its connections until another one needs them. Unless it has only read, it then asks PostgreSQL what is
+//! left: settings follow the session, and other state pins it. The next session resets the connection in any case.
 //!
 //! State that PostgreSQL does not show in [`HAS_STATE`] is listed in [`Connections::must_stay`].
 
@@ -81,6 +81,8 @@ enum SequenceUse {
 enum Cause {
     #[default]
     None,
+    /// A plain read may have run code that a migration has added since its plan.
+    Read,
     /// Its changes of settings have been read back.
     KnownCode,
     AnyCode,
@@ -162,6 +164,10 @@ impl Connections {
         // Views, policies, operators and casts can call any function but those of triggers.
         let mut functions = catalog.snapshot.functions.iter();
         if plan.reads && functions.all(|function| function.result == Type::TRIGGER.oid()) {
+            // With one shard, DDL gives the catalog no new version, so nothing proves that the plan is current.
+            if catalog.schema.shards == 1 {
+                self.leftovers.cause = self.leftovers.cause.max(Cause::Read);
+            }
             return;
         }
 
@@ -239,7 +245,8 @@ impl Connections {
     /// Returns the connections, unless they have state that the session needs.
     pub(crate) async fn give_way(&mut self, client: &mut Client) {
         self.context.handle.interrupts.take();
-        for connection in self.list() {
+        let to_ask = if self.leftovers.cause == Cause::Read { Vec::new() } else { self.list() };
+        for connection in to_ask {
             let has_state = match self.has_state(client, connection).await {
                 Ok(has_state) => has_state,
                 // For example, the session has a very short statement_timeout.
@@ -352,6 +359,6 @@ pub(super) fn reset_sql(has_code: bool) -> String {
     let seed = f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX);
     format!(
         "SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD SEQUENCES; \
-         SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed}){plans}"
+         DISCARD TEMP; SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed}){plans}"
     )
 }
