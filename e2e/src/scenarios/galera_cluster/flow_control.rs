@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::DeleteParams;
 
-use super::stand::{LoadedCluster, RECOVERY_DEADLINE, SOON, Victims, all_except};
+use super::stand::{LoadedCluster, RECOVERY_DEADLINE, SERVER, SOON, Victims, all_except};
+use crate::faults::process;
 use crate::galera_cluster::Cluster;
 use crate::stage::Stage;
 use crate::wait::{throughout, until};
@@ -75,7 +76,12 @@ pub(super) async fn blocked_and_alone(stage: Stage) -> Result<()> {
         };
         until("writes that wait for a lock", SOON, is_blocked).await?;
         throughout("writes wait for a lock", BLOCKED, is_blocked).await?;
+
+        // The kills can be a second apart. A running server would form a group of two in that time.
+        let paused = process::pause_named(&cluster.target(SLOW).await?, SERVER).await?;
         let since = test.kill(Victims::Servers, all_except(SLOW)).await?;
+        paused.heal().await?;
+
         until("a server that reports Primary without a majority", SOON, async || {
             let server = cluster.server(SLOW).await?;
             let (primary, weight) = (server.is_primary(), server.value("wsrep_cluster_weight"));
