@@ -1,5 +1,6 @@
 //! Who waits for a DDL statement: the writers on its origin, and the other members.
 
+mod backups;
 mod endings;
 mod locks;
 

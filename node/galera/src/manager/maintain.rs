@@ -30,6 +30,7 @@ impl Manager {
         self.update_journal(now);
         let Some(running) = self.state.running_mut() else { return };
         running.update(now);
+        running.blocked_backup.watch(running.server.is_paused(), &running.sql);
         if running.is_expelled()
             && std::mem::replace(&mut self.mark, Mark::Inconsistent) != Mark::Inconsistent
         {

@@ -3,6 +3,7 @@
 
 mod act;
 mod activity;
+mod blocked_backup;
 mod deadlock;
 mod drain;
 mod evictions;

@@ -8,6 +8,7 @@ use quartet_supervise::Shutdown;
 use tokio::task::AbortHandle;
 use uuid::Uuid;
 
+use super::blocked_backup::BlockedBackup;
 use super::evictions::Evictions;
 use super::flow_control::FlowControl;
 use super::primary_group::PrimaryGroup;
@@ -82,6 +83,7 @@ pub(super) struct RunningServer {
     pub(super) read_only: ReadOnly,
     /// When a backup last reported that it runs.
     pub(super) backup_seen: Option<Instant>,
+    pub(super) blocked_backup: BlockedBackup,
 }
 
 impl RunningServer {
@@ -118,6 +120,7 @@ impl RunningServer {
             shutdown: None,
             read_only: ReadOnly::Is(false),
             backup_seen: None,
+            blocked_backup: BlockedBackup::default(),
         }
     }
 
