@@ -33,7 +33,7 @@ async fn no_statement_beside_a_backup_stops_the_writes_of_its_member() {
         let statement = timed(&format!("DO SLEEP(#); {}", fastrand::choice(STATEMENTS).unwrap()));
         let sent = [Sent::new(&cluster, &timed(BACKUP)).await, Sent::new(&cluster, &statement).await];
         // Each may fail, but neither may hang.
-        until_true(&statement, async || sent.iter().all(|it| it.task.is_finished())).await;
+        until_true(&statement, async || sent.iter().all(|request| request.task.is_finished())).await;
 
         run(&cluster, ORIGIN, "INSERT INTO other () VALUES ()").await.disconnect().await.unwrap();
     }
