@@ -44,6 +44,7 @@ impl Workload {
 
 pub(super) fn all() -> Vec<Workload> {
     let updates = (1..=500).map(|id| format!("UPDATE sharded_accounts SET balance = {id} WHERE id = {id}"));
+    let selects = (1..=500).map(|id| format!("SELECT balance FROM sharded_accounts WHERE id = {id}"));
     vec![
         Workload::of_texts("ddl", USUAL_DDL),
         Workload::new("restore", vec![Step::Restore]),
@@ -53,6 +54,7 @@ pub(super) fn all() -> Vec<Workload> {
         Workload::new("wide_join", vec![Step::Script(wide_join())]),
         Workload::of_texts("long_in_list", [in_list(1000)]),
         Workload { connections: 500, ..Workload::of_texts("writers_in_turn", updates) },
+        Workload { connections: 500, ..Workload::of_texts("readers_in_turn", selects) },
         Workload::of_texts("set_config", WITH_TENANT),
         Workload::of_texts("bulk_update_100", [bulk_update(100)]),
         Workload::of_texts("bulk_update_1000", [bulk_update(1000)]),
