@@ -157,10 +157,11 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
     let encrypted = secured.sql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").await?;
     ensure!(encrypted.trim() == "t", "the router's connection to a shard has no TLS: {encrypted}");
 
-    // First, because filling the tables raises the router's highest memory.
+    // First, because filling the tables raises the router's highest memory. The clients can fill the pool, so they must not
+    // use the database whose server also takes direct connections.
     let mut result = json!({});
     if wanted.contains(&"idle_clients") {
-        result["idle_clients"] = idle_clients(&router, &plain.router.process, folder).await?;
+        result["idle_clients"] = idle_clients(&asynchronous, folder).await?;
         progress.note(&result.to_string());
     }
     router.sql(&TABLES.replace('@', "plain")).await?;
@@ -210,7 +211,8 @@ async fn compare(
 }
 
 /// All clients connect, and then run two statements each within five seconds.
-async fn idle_clients(router: &System<'_>, process: &Process, folder: &Path) -> Result<Value> {
+async fn idle_clients(router: &System<'_>, folder: &Path) -> Result<Value> {
+    let process = router.proxy.context("the system has no router")?;
     let script = write(folder, "script", "SELECT 1;\n")?;
     let memory_mib = |line: &str| processor::memory_mib(&[processor::folder(process)?], line);
     let before = memory_mib("VmRSS:")?;
