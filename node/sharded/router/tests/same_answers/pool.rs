@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
+use quartet_test_support::until_true;
 use tokio_postgres::{Client, NoTls};
 
 use crate::fixture::{Cluster, Server, shared};
@@ -385,7 +386,9 @@ fn a_setting_whose_name_a_function_computes_stays_with_its_client_or_is_refused(
         }
         let rows = tenant.query("TABLE notes", &[]).await.unwrap();
         assert_eq!(rows.iter().map(|row| row.get(0)).collect::<Vec<i32>>(), [7]);
-        assert_eq!(whole.metric("router_pool_sessions{state=\"pinned\"}"), 1);
+        // The session counts as active until after its answer is sent.
+        let pinned = || whole.metric("router_pool_sessions{state=\"pinned\"}");
+        until_true("only the tenant keeps its connection", async || pinned() == 1).await;
 
         let sharded = Cluster::start().await;
         let client = sharded.client().await;
