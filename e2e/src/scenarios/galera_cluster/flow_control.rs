@@ -15,6 +15,8 @@ use crate::wait::{throughout, until};
 const SLOW: u16 = 1;
 /// While the tables are locked, the member cannot apply the writes of others.
 const LOCK: &str = "FLUSH TABLES beauty.accounts, beauty.entries WITH READ LOCK; DO SLEEP(";
+const WAITING_APPLIERS: &str = "SELECT ID FROM information_schema.PROCESSLIST \
+    WHERE USER = 'system user' AND STATE = 'Waiting for table metadata lock'";
 /// Replicated writes abort sessions that wait for a lock on the same tables.
 const INTERRUPTED: &str = "ERROR 1317";
 /// The condition is set after 15 s, and the operator checks every 10 s.
@@ -74,7 +76,14 @@ pub(super) async fn blocked_and_alone(stage: Stage) -> Result<()> {
             ensure!(queued > 0, "no write is waiting");
             Ok(())
         };
-        until("writes that wait for a lock", SOON, is_blocked).await?;
+        // A slow member also has a short queue before the lock is taken.
+        until("a full queue behind the lock", SOON, async || {
+            ensure!(!cluster.sql(SLOW, WAITING_APPLIERS).await?.is_empty(), "no applier waits");
+            let server = cluster.server(SLOW).await?;
+            ensure!(server.value("wsrep_flow_control_requested") == "true", "the queue has room");
+            Ok(())
+        })
+        .await?;
         throughout("writes wait for a lock", BLOCKED, is_blocked).await?;
 
         // The kills can be a second apart. A running server would form a group of two in that time.
