@@ -186,7 +186,7 @@ impl Catalogs {
     async fn read(&self, database: &str, extent: Extent) -> Result<Arc<Catalog>> {
         let (changes, settings) = (self.known().changes, self.shards.settings.borrow().clone());
         let snapshot = match self.snapshot(database, 0, extent).await {
-            Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
+            Ok(snapshot) if is_open(&snapshot) => {
                 guard::check_shards(&self.shards, database, &snapshot).await?;
                 // For example, initSql has created a table. The next check repeats a failed attempt.
                 let is_due = snapshot.guarded && !snapshot.settings.contains_key(PROBLEM);
@@ -201,10 +201,7 @@ impl Catalogs {
             }
             // The schema `quartet` may not exist yet.
             Err(error) if error.code() != SqlState::INVALID_SCHEMA_NAME => return Err(error),
-            _ => {
-                self.align(database, &settings, Effort::Open).await?;
-                self.snapshot(database, 0, extent).await?
-            }
+            _ => self.open(database, &settings, extent).await?,
         };
         let placements = guard::in_effect(&snapshot, &settings);
         let is_same = |it: &Arc<Catalog>| {
@@ -217,6 +214,19 @@ impl Catalogs {
             known.catalogs.insert(database.to_owned(), catalog.clone());
         }
         Ok(catalog)
+    }
+
+    /// Sets up a database that no router has used yet, or waits for the router that does.
+    async fn open(&self, database: &str, settings: &Settings, extent: Extent) -> Result<Arc<Snapshot>> {
+        match self.align(database, settings, Effort::Open).await {
+            Ok(()) => self.snapshot(database, 0, extent).await,
+            // The other router may have opened it by now, and hold the lock again while it checks rows.
+            Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => {
+                let snapshot = self.snapshot(database, 0, extent).await.ok();
+                snapshot.filter(|it| is_open(it)).ok_or_else(|| guard::not_ready().into())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     pub(crate) async fn oids(&self, database: &str, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>> {
@@ -289,6 +299,11 @@ impl Catalogs {
         self.announce_change(database).await;
         aligned.and(renewed)
     }
+}
+
+/// Whether a router has set up the database for clients.
+fn is_open(snapshot: &Snapshot) -> bool {
+    snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE)
 }
 
 /// The last step before the commit of a transaction that has changed definitions. `instances` are those of all shards.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
+use tokio_postgres::NoTls;
+use tokio_postgres::error::SqlState;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::fixture::{Cluster, Server, shared};
+use crate::fixture::{Cluster, PASSWORD, Server, shared};
 use crate::sessions::{TABLE, ids, refused, run, test};
 
 const PROBLEM: &str = "(SELECT coalesce(string_agg(setconfig::text, ''), '') FROM pg_db_role_setting)";
@@ -263,5 +265,23 @@ fn several_routers_set_up_a_database_without_errors_in_the_log() {
         for log in cluster.shards.iter().map(Server::log) {
             assert!(!log.contains("ERROR"), "{log}");
         }
+    });
+}
+
+#[test]
+fn a_client_is_told_to_try_again_while_another_router_is_slow_to_set_up_the_database() {
+    shared().block_on(async {
+        let shards = vec![Server::start(), Server::start()];
+        let slow_router = shards[1].superuser().await;
+        run(&slow_router, "BEGIN; LOCK pg_event_trigger IN SHARE UPDATE EXCLUSIVE MODE").await;
+        let cluster = Cluster::over(shards, |_| {}).await;
+
+        let mut config = tokio_postgres::Config::new();
+        config.host("127.0.0.1").port(cluster.ports[0]).user("app").password(PASSWORD).dbname("postgres");
+        let error = config.connect(NoTls).await.map(drop).unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::CANNOT_CONNECT_NOW), "{error:?}");
+
+        run(&slow_router, "ROLLBACK").await;
+        run(&cluster.client().await, TABLE).await;
     });
 }

@@ -27,6 +27,7 @@ use describe::snapshots;
 pub(crate) use describe::{Bookmarked, Reading, snapshot, visible_version};
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 pub(crate) use levels::close_detours;
+pub(crate) use new_database::not_ready;
 use postgres_protocol::escape::escape_literal;
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};

@@ -85,7 +85,7 @@ pub(super) fn is_new(snapshots: &[Arc<Snapshot>]) -> Result<bool, SqlError> {
     Ok(states.len() == snapshots.len())
 }
 
-pub(super) fn not_ready() -> SqlError {
+pub(crate) fn not_ready() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database is being created")
         .hint("Try again. If its initSql or one of its extensions has failed, the status of the ShardedDatabase says why.")
 }
