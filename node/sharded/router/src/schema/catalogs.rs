@@ -222,8 +222,11 @@ impl Catalogs {
             Ok(()) => self.snapshot(database, 0, extent).await,
             // The other router may have opened it by now, and hold the lock again while it checks rows.
             Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => {
-                let snapshot = self.snapshot(database, 0, extent).await.ok();
-                snapshot.filter(|it| is_open(it)).ok_or_else(|| guard::not_ready().into())
+                match self.snapshot(database, 0, extent).await {
+                    Ok(snapshot) if is_open(&snapshot) => Ok(snapshot),
+                    Err(error) if error.code() != SqlState::INVALID_SCHEMA_NAME => Err(error),
+                    _ => Err(guard::not_ready().into()),
+                }
             }
             Err(error) => Err(error),
         }
