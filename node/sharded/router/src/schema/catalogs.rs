@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use quartet_client::database::{NEW_DATABASE, PROBLEM};
 use quartet_client::sharding::Settings;
-use quartet_pgwire::SqlState;
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::snapshot::Snapshot;
 use quartet_plan::catalog::{Catalog, Oids};
+use tokio::sync::Semaphore;
 
 use crate::commit::{BY_ROUTER, Committer};
 use crate::schema::guard::{self, Bookmarked, Effort};
@@ -27,6 +28,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const DESCRIBE_INTERVAL: Duration = Duration::from_mins(5);
 /// How long a session waits for another one that reads a catalog.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
+/// Alignments that run at the same time. Each holds one of the router's few connections to shard 0 while it asks for more,
+/// so many of them would all wait for each other.
+const ALIGNMENTS_MAX: usize = 2;
+/// How long a further one waits for its turn. It would wait as long for the lock of another router.
+const ALIGNMENT_WAIT: Duration = Duration::from_secs(10);
 /// How often a shard is described again that has not finished the commit of the catalog's definitions.
 const COMMIT_WAITS: usize = 20;
 
@@ -55,6 +61,7 @@ pub(crate) struct Catalogs {
     router: u64,
     known: RwLock<Known>,
     reloading: tokio::sync::Mutex<()>,
+    alignments: Semaphore,
 }
 
 #[derive(Default)]
@@ -76,7 +83,13 @@ enum Extent {
 
 impl Catalogs {
     pub(crate) fn new(shards: Arc<Shards>, router: u64) -> Self {
-        Self { shards, router, known: RwLock::default(), reloading: tokio::sync::Mutex::default() }
+        Self {
+            shards,
+            router,
+            known: RwLock::default(),
+            reloading: tokio::sync::Mutex::default(),
+            alignments: Semaphore::new(ALIGNMENTS_MAX),
+        }
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {
@@ -292,6 +305,11 @@ impl Catalogs {
     }
 
     pub(crate) async fn align(&self, database: &str, settings: &Settings, effort: Effort) -> Result<()> {
+        let Ok(_turn) = tokio::time::timeout(ALIGNMENT_WAIT, self.alignments.acquire()).await else {
+            let why = "the router is busy with other changes of definitions";
+            return Err(SqlError::new(SqlState::LOCK_NOT_AVAILABLE, why).hint("Try again.").into());
+        };
+
         let mut changed = false;
         let aligned = guard::align(&self.shards, database, settings, effort, &mut changed).await;
         if !changed {

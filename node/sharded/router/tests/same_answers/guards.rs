@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -269,7 +270,7 @@ fn several_routers_set_up_a_database_without_errors_in_the_log() {
 }
 
 #[test]
-fn a_client_is_told_to_try_again_while_another_router_is_slow_to_set_up_the_database() {
+fn clients_are_told_to_try_again_while_another_router_is_slow_to_set_up_the_database() {
     shared().block_on(async {
         let shards = vec![Server::start(), Server::start()];
         let slow_router = shards[1].superuser().await;
@@ -278,8 +279,13 @@ fn a_client_is_told_to_try_again_while_another_router_is_slow_to_set_up_the_data
 
         let mut config = tokio_postgres::Config::new();
         config.host("127.0.0.1").port(cluster.ports[0]).user("app").password(PASSWORD).dbname("postgres");
-        let error = config.connect(NoTls).await.map(drop).unwrap_err();
-        assert_eq!(error.code(), Some(&SqlState::CANNOT_CONNECT_NOW), "{error:?}");
+        // More logins than the router has connections of its own. They must not use those up.
+        for login in join_all((0..15).map(|_| config.connect(NoTls))).await {
+            let error = login.map(drop).unwrap_err();
+            let error = error.as_db_error().unwrap();
+            assert_eq!(error.code(), &SqlState::CANNOT_CONNECT_NOW, "{error:?}");
+            assert_eq!(error.message(), "the database is being created");
+        }
 
         run(&slow_router, "ROLLBACK").await;
         run(&cluster.client().await, TABLE).await;
