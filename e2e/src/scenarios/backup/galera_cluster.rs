@@ -1,12 +1,12 @@
 //! The tables of the bank, and one with large rows.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use jiff::{SignedDuration, Timestamp};
 use mysql_async::prelude::Queryable;
 use quartet_crds::galera_cluster::GaleraCluster;
 use serde_json::{Value, json};
 
-use super::steps::{self, BACKUP_DEADLINE};
+use super::steps::{BACKUP_DEADLINE, restorable_until};
 use super::{SOON, Saved, with};
 use crate::galera_cluster::{Cluster, DATABASE, USER};
 use crate::load::bank::{self, Account, BankLoad, Options, Report, Work};
@@ -76,10 +76,9 @@ async fn restorable(cluster: &Cluster) -> Result<Timestamp> {
     // The status rounds up.
     let since = Timestamp::now() + SignedDuration::from_secs(1);
     until("a restore point", BACKUP_DEADLINE, async || {
-        let until = steps::backups(&cluster.status().await?)?.restorable_until.map(|time| time.0);
-        until
-            .filter(|until| (since..Timestamp::now()).contains(until))
-            .with_context(|| format!("restorable until {until:?}"))
+        let latest = restorable_until(cluster).await?;
+        ensure!((since..Timestamp::now()).contains(&latest), "restorable until {latest}");
+        Ok(latest)
     })
     .await
 }

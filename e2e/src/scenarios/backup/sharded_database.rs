@@ -12,7 +12,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use super::steps::{self, BACKUP_DEADLINE};
+use super::steps::{self, BACKUP_DEADLINE, restorable_until};
 use super::{SOON, Saved};
 use crate::machine::stamp;
 use crate::sharded_database::{Client, Cluster};
@@ -89,8 +89,9 @@ impl Saved for Transfers {
         let since = Timestamp::now();
         let point = until("a restore point", BACKUP_DEADLINE, async || {
             self.transfer(&mut client).await?;
-            let until = steps::backups(&cluster.status().await?)?.restorable_until.map(|time| time.0);
-            until.filter(|until| *until > since).with_context(|| format!("restorable until {until:?}"))
+            let latest = restorable_until(cluster).await?;
+            ensure!(latest > since, "restorable until {latest}");
+            Ok(latest)
         })
         .await?;
         // The status has whole seconds.
@@ -100,6 +101,14 @@ impl Saved for Transfers {
         self.last_before_time = self.last;
         self.transfer(&mut client).await?;
         steps::back_up(cluster).await?;
+
+        // The plugin accepts only a time that the status covers, and the status follows the periodic restore points.
+        until("a later restore point", BACKUP_DEADLINE, async || {
+            let latest = restorable_until(cluster).await?;
+            ensure!(latest >= time, "restorable until {latest}");
+            Ok(())
+        })
+        .await?;
         Ok(Some(time.to_string()))
     }
 

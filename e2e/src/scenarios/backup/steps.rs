@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
@@ -25,6 +26,12 @@ const METRICS_PORT: u16 = 8080;
 /// The fields about backups in the status of any kind.
 pub(super) fn backups(status: &impl Serialize) -> Result<BackupStatus> {
     Ok(serde_json::from_value(serde_json::to_value(status)?)?)
+}
+
+/// The latest time that can be restored, according to the status.
+pub(super) async fn restorable_until<K: Kind>(cluster: &Subject<K>) -> Result<Timestamp> {
+    let status = backups(&cluster.status().await?)?;
+    Ok(status.restorable_until.context("the status has no restorableUntil")?.0)
 }
 
 /// Sets the annotation, and returns its value.
