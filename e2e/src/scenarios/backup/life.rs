@@ -126,7 +126,8 @@ async fn wrong_key_is_reported<K: Kind>(cluster: &Subject<K>) -> Result<()> {
 
 /// Follows "Differential backups" in the manual.
 async fn back_up_changes<K: Kind>(cluster: &Subject<K>, full: &StoredBackup) -> Result<StoredBackup> {
-    cluster.change(json!({"backup": {"fullEvery": "7d"}})).await?;
+    // The restore needs this backup, so the one that is taken later must not replace it.
+    cluster.change(json!({"backup": {"fullEvery": "7d", "keep": 2}})).await?;
     cluster.ready(SOON).await?;
 
     let backup = steps::back_up(cluster).await?;
