@@ -28,7 +28,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
     let mebibytes =
         mebibytes.filter(|it| (1..=100_000).contains(it)).context("QUARTET_MOVE_MIB must be 1 to 100000")?;
     packages::install(paths, &[("pgbench", "postgresql")]).await?;
-    let node = settings::node(progress, rust::installed_node(paths)).await?;
+    let node = settings::node(progress, rust::node(paths, rust::RELEASE)).await?;
     let result = in_folder(async |folder| Box::pin(measure(&node, folder, mebibytes)).await).await?;
     progress.note(&result.to_string());
     Ok(result)

@@ -112,7 +112,7 @@ async fn start(system: &str, paths: &Paths, progress: &Progress) -> Result<Store
 }
 
 async fn node(paths: &Paths, progress: &Progress) -> Result<std::path::PathBuf> {
-    settings::node(progress, rust::installed_node(paths)).await
+    settings::node(progress, rust::node(paths, rust::RELEASE)).await
 }
 
 pub(super) struct Body {
