@@ -272,8 +272,8 @@ impl Source {
     async fn chunk(&mut self, number: u64, length: usize) -> Result<Bytes, ReadError> {
         let chunk = match self {
             Self::Local(block, last) => {
-                let used = std::mem::take(last).try_into_mut().map_or_default(Vec::from);
-                *last = block.chunk_into(used, number).await?.into();
+                let used = std::mem::take(last).try_into_mut().unwrap_or_default();
+                *last = block.chunk_into(used, number).await?.freeze();
                 last.clone()
             }
             Self::Remote { block, chunks_left, .. } => {

@@ -7,6 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use super::{BlockError, CHUNK_BYTES, Digests, blocking, cached};
 
 /// Ends every block. Another format needs another mark.
@@ -76,16 +78,17 @@ impl Block {
 
     /// Returns the chunk unchecked; the caller compares its checksum. The buffer is allocated here and not on the
     /// blocking thread, because the allocator would keep memory for each of hundreds of threads.
-    pub async fn chunk(self: &Arc<Self>, number: u64) -> Result<Vec<u8>, BlockError> {
-        self.chunk_into(Vec::new(), number).await
+    pub async fn chunk(self: &Arc<Self>, number: u64) -> Result<BytesMut, BlockError> {
+        self.chunk_into(BytesMut::new(), number).await
     }
 
-    /// The same with a used buffer, which need not be cleared.
+    /// The same with a used buffer, which need not be cleared. It is no `Vec`, because converting a sent chunk to one
+    /// moves its bytes onto themselves, which musl does one byte at a time.
     pub(crate) async fn chunk_into(
         self: &Arc<Self>,
-        buffer: Vec<u8>,
+        buffer: BytesMut,
         number: u64,
-    ) -> Result<Vec<u8>, BlockError> {
+    ) -> Result<BytesMut, BlockError> {
         let mut buffer = self.sized(buffer, number);
         match &self.content {
             Content::Read(_) => self.fill(buffer, number),
@@ -98,8 +101,8 @@ impl Block {
     }
 
     /// The same, but it blocks.
-    pub(super) fn read_chunk(&self, number: u64) -> Result<Vec<u8>, BlockError> {
-        self.fill(self.sized(Vec::new(), number), number)
+    pub(super) fn read_chunk(&self, number: u64) -> Result<BytesMut, BlockError> {
+        self.fill(self.sized(BytesMut::new(), number), number)
     }
 
     /// Whether all chunks match their checksums. Blocks.
@@ -107,13 +110,13 @@ impl Block {
         self.chunks().all(|number| self.read_chunk(number).is_ok_and(|it| self.digests.matches(number, &it)))
     }
 
-    fn sized(&self, mut buffer: Vec<u8>, number: u64) -> Vec<u8> {
+    fn sized(&self, mut buffer: BytesMut, number: u64) -> BytesMut {
         let length = self.size_bytes.saturating_sub(offset(number));
         buffer.resize(usize::try_from(length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES), 0);
         buffer
     }
 
-    fn fill(&self, mut buffer: Vec<u8>, number: u64) -> Result<Vec<u8>, BlockError> {
+    fn fill(&self, mut buffer: BytesMut, number: u64) -> Result<BytesMut, BlockError> {
         match &self.content {
             Content::InFile(file) | Content::InCache(file) => read_at(file, &mut buffer, offset(number))?,
             Content::Read(content) if number == 0 => buffer.copy_from_slice(content),

@@ -82,7 +82,7 @@ async fn blocks_are_replaced_only_on_request_and_removal_is_idempotent() {
     let mut writer = store.create(KEY, true).unwrap();
     writer.write(b"two").unwrap();
     writer.finish().unwrap();
-    assert_eq!(Arc::new(store.read(KEY).unwrap()).chunk(0).await.unwrap(), b"two");
+    assert_eq!(Arc::new(store.read(KEY).unwrap()).chunk(0).await.unwrap(), "two");
     assert_eq!(store.older_than(Duration::ZERO).unwrap(), [KEY]);
     assert!(store.older_than(Duration::from_hours(1)).unwrap().is_empty());
     store.remove(KEY).unwrap();
