@@ -34,6 +34,11 @@ impl SqlError {
             _ => None,
         }
     }
+
+    /// Whether the server has rolled the statement back in favour of another one.
+    pub(crate) fn is_conflict(&self) -> bool {
+        matches!(self.code(), Some(LOCK_DEADLOCK | ROW_CHANGED))
+    }
 }
 
 /// How to connect to the server.
@@ -266,6 +271,10 @@ impl Sql {
 /// `ER_NO_SUCH_THREAD`: the connection to kill is already gone.
 const NO_SUCH_THREAD: u16 = 1094;
 pub(crate) const NO_SUCH_TABLE: u16 = 1146;
+/// `ER_LOCK_DEADLOCK`: also a conflict with a write or with DDL of another member.
+const LOCK_DEADLOCK: u16 = 1213;
+/// `ER_CHECKREAD`: a row has changed since the transaction's snapshot.
+const ROW_CHANGED: u16 = 1020;
 
 async fn kill(connection: &mut Conn, statement: &str) -> Result<(), SqlError> {
     match within(LATE, connection.query_drop(statement)).await {

@@ -13,6 +13,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
+use crate::error::chain;
 use crate::peers::requests::Failure;
 use crate::schema::events::{EVENTS, RECORDS, ScheduledEvent, alter, select};
 use crate::server::config;
@@ -78,7 +79,19 @@ impl Unreplicated {
         Ok(result?)
     }
 
+    /// The writer and other origins record the same changes at the same time, and Galera rolls back all but one of them.
     pub(super) async fn record_events(&self) -> Result<(), SqlError> {
+        loop {
+            match self.record_events_once().await {
+                Err(error) if error.is_conflict() => {
+                    tracing::info!(error = chain(&error), "recording the events again after a conflict");
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn record_events_once(&self) -> Result<(), SqlError> {
         let mut connection = self.sql.connect().await?;
         within(WRITE_TIMEOUT, connection.query_drop(CATCH_UP)).await?;
 
